@@ -162,16 +162,14 @@ func TestLargeDirectoryIsAcquired(t *testing.T) {
 	})
 }
 
-// In a directory that two clients change, a file's data and its lease go back in a shared command.
+// In a directory that two clients change, a file takes one command for its name, which waits for
+// the data of the one before, and one for both its data and its lease.
 func TestSharedDirectoryCosts(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		const files = 200
 		cl := newCluster(t, oneDevice)
 		dir := cl.existing(t, "shared", cfs.ModeDir|0o777)
 		clients := []*client.Client{cl.mount(t, writeBehind), cl.mount(t, writeBehind)}
-		for _, c := range clients {
-			client.SetCloseDelay(c, client.CommitClosedAfter)
-		}
 		_, commands := cl.countCommands()
 		queries := cl.countQueries()
 		for i := range files {
@@ -180,7 +178,7 @@ func TestSharedDirectoryCosts(t *testing.T) {
 		}
 		time.Sleep(200 * time.Millisecond)
 		leases := client.ExclusiveLeases(clients[0]) + client.ExclusiveLeases(clients[1])
-		if commands() > files*11/10 || queries(cfs.QueryReadDir) > 0 || leases > 2 {
+		if commands() > 2*files+2 || queries(cfs.QueryReadDir) > 0 || leases > 2 {
 			t.Errorf("%d commands and %d listings for %d files; %d leases are held", commands(), queries(cfs.QueryReadDir), files, leases)
 		}
 	})

@@ -29,7 +29,7 @@ func (n *inode) reopen() bool {
 	c := n.c
 	a, leaseGen, until := c.local.attrUntil(n.ino)
 	n.mu.Lock()
-	owned, gone, writers := n.lease == leaseHeld, n.gone, n.writers
+	owned, gone, writers := n.state.State().IsExclusive(), n.gone, n.writers
 	n.mu.Unlock()
 	if c.leases.Now() >= until || gone || a.Nlink == 0 {
 		return false

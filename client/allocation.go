@@ -50,7 +50,7 @@ func (n *inode) dirtyBlocksLocked(a *cfs.Attr) uint64 {
 		return blocksOf(n.allocation.bytes)
 	}
 	var dirty uint64
-	for _, k := range n.chunks {
+	for _, k := range n.dirty.chunks {
 		dirty += uint64(k.n)
 	}
 	return max(a.Blocks, min(a.Blocks+blocksOf(dirty), blocksOf(a.Size)))
@@ -70,7 +70,7 @@ func (n *inode) resetAllocationLocked() {
 	case blocksOf(n.allocation.bytes) != n.attr.Blocks: // a commit failed, or another client wrote
 		n.allocation = allocation{}
 	}
-	if deferred := max(n.pendingAttrs.allocated, n.sentAttrs.allocated); deferred > 0 {
+	if deferred := max(n.dirty.pending.allocated, n.dirty.sent.allocated); deferred > 0 {
 		n.allocation.add(0, deferred)
 	}
 }

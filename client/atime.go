@@ -19,6 +19,8 @@ const (
 	maxAccesses = 64 << 10
 	// tellAccessesAfter is how long they wait, lest who reads a tree waits for its times. Half of maxAccesses do not.
 	tellAccessesAfter = 30 * time.Second
+	// accessesPerCommand bounds the access times of one command.
+	accessesPerCommand = 64
 	// lastAccessesWithin bounds how long a client that ends tries to tell the rest.
 	lastAccessesWithin = time.Second
 )
@@ -117,7 +119,7 @@ func (f *File) accessed() {
 
 // tellAccesses tells the cluster of readings, many in one command.
 func (c *Client) tellAccesses(ctx context.Context) {
-	for batch := range slices.Chunk(c.local.accesses.pending(), maxCombinedOps) {
+	for batch := range slices.Chunk(c.local.accesses.pending(), accessesPerCommand) {
 		ops := c.local.accesses.updates(batch)
 		if len(ops) == 0 {
 			continue

@@ -1,150 +1,168 @@
 package client
 
 import (
-	"cmp"
 	"context"
-	"sync"
-	"sync/atomic"
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/client/internal/ctxsync"
-	"github.com/claudefs/claudefs/internal/ctxtime"
+	"github.com/claudefs/claudefs/client/internal/coherence"
+	"github.com/claudefs/claudefs/client/internal/commitqueue"
 )
 
-// commitClosedAfter is how long the dirty data of a closed file waits for other files to share its
-// commit.
-const commitClosedAfter = 20 * time.Millisecond
+// queueDelay is how long a change of names, or the data of a closed file, waits for others to share
+// its commit.
+const queueDelay = 50 * time.Millisecond
 
-// While more files are being closed, the wait is repeated up to maxGatherRounds times in all, until
-// there are enoughFiles for a command, or enough data for most of a stripe.
-const (
-	maxGatherRounds = 5
-	enoughFiles     = 28 // A command has room for 32, and the last round adds a few.
-)
-
-// syncGrace is how long close commits a file itself after the leader has asked for a sync. It
-// covers the time to the next heartbeat, or to the snapshot.
-const syncGrace = time.Second
-
-// closedFiles collects the files that were closed with dirty data under an exclusive lease.
-type closedFiles struct {
-	delay time.Duration // commitClosedAfter, except in tests
-	added chan struct{} // signaled when inodes is no longer empty
-	// eagerUntil is the end of the syncGrace, or nil.
-	eagerUntil atomic.Pointer[time.Time]
-
-	mu       sync.Mutex // after inode.mu
-	inodes   []*inode
-	packable int // bytes in them
-
-	order closeOrder
+// closedData is the part of a file's dirty data that was written before a close. Later changes of
+// names wait for its barrier.
+type closedData struct {
+	upTo    dirtyMark
+	barrier *commitqueue.Barrier
 }
 
-// commitAtClose starts a syncGrace. Otherwise a snapshot could contain what an application did
-// after it closed a file, such as renaming it, but not the file's data.
-func (q *closedFiles) commitAtClose() {
-	until := time.Now().Add(syncGrace)
-	q.eagerUntil.Store(&until)
-}
-
-func (q *closedFiles) eager() bool {
-	until := q.eagerUntil.Load()
-	return until != nil && time.Now().Before(*until)
-}
-
-// commitSoonLocked schedules the commit of the inode's dirty data and attributes. The session keeps
-// the exclusive lease.
-func (n *inode) commitSoonLocked() {
-	if len(n.chunks) == 0 && n.pendingAttrs.mask == 0 {
-		return
+// closeData handles a close of the file. If that has the right to, it returns before the commit.
+func (n *inode) closeData(ctx context.Context) error {
+	if !n.has(coherence.BufferClose) {
+		err := n.sync(ctx)
+		if err != nil {
+			n.markClosed()
+		}
+		return err
 	}
-	if n.c.maps.Current().Settings.Replicated {
-		n.c.closed.order.add(n)
-		if n.queued.ops > 0 && len(n.chunks) == 1 && n.chunks[0].n <= cfs.MaxInline {
-			n.startCommitLocked() // It shares a command with the create.
+	if !n.markClosed() {
+		return nil
+	}
+	// An interrupted wait is no failure, because the commit is queued.
+	if err := n.c.queue.Throttle(ctx); cfs.KindOf(err) == cfs.NoSpace {
+		return err
+	}
+	return nil
+}
+
+// markClosed orders the dirty data before all later changes of names, and schedules its commit. It
+// reports whether there was any that no earlier call had marked.
+func (n *inode) markClosed() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.markClosedLocked()
+}
+
+func (n *inode) markClosedLocked() bool {
+	d, q := &n.dirty, n.c.queue
+	last, m := len(n.closes)-1, d.mark()
+	if d.truncated { // The file has no other copy of its data.
+		d.truncated = false
+		defer n.writeBackLocked(anyChunk, false)
+	}
+	if d.isDone(m) || n.gone || last >= 0 && n.closes[last].upTo == m {
+		return false
+	}
+	risk := commitqueue.NeedsOthers
+	if r := n.rightsLocked(); r.Has(coherence.BufferClose) {
+		risk = commitqueue.Safe
+	} else if r.Has(coherence.OwnEnd) {
+		risk = commitqueue.MayBlock
+	}
+	switch {
+	case last < 0:
+		n.closes = []closedData{{m, q.Close(n.ino, n, d.bytesBetween(0, m.seq), risk)}}
+	case q.Extend(n.closes[last].barrier, risk):
+		n.closes[last].upTo = m
+		n.updateClosesLocked()
+	default:
+		n.closes = append(n.closes, closedData{m, q.Close(n.ino, n, d.bytesBetween(n.closes[last].upTo.seq, m.seq), risk)})
+	}
+	return true
+}
+
+// updateClosesLocked releases the barriers whose data is committed, and resizes the others.
+func (n *inode) updateClosesLocked() {
+	from := uint64(0)
+	n.closes = slices.DeleteFunc(n.closes, func(c closedData) bool {
+		done := n.dirty.isDone(c.upTo)
+		if done {
+			n.c.queue.Release(c.barrier, nil)
+		} else {
+			n.c.queue.Resize(c.barrier, n.dirty.bytesBetween(from, c.upTo.seq))
+		}
+		from = c.upTo.seq
+		return done
+	})
+}
+
+// releaseClosesLocked releases all barriers, because their data is lost with an error, or deleted.
+func (n *inode) releaseClosesLocked(lost error) {
+	for _, c := range n.closes {
+		n.c.queue.Release(c.barrier, lost)
+	}
+	n.closes = nil
+}
+
+// barriersLocked returns the inode's barriers for a commit, and how many of them that completes.
+func (n *inode) barriersLocked(w *commit) (barriers []*commitqueue.Barrier, covered int) {
+	d := &n.dirty
+	if w.Ops[0].Kind == cfs.OpSurrender {
+		return nil, 0
+	}
+	changes := d.changesDone
+	if w.hasAttrs {
+		changes = d.changesSent
+	}
+	for _, c := range n.closes {
+		barriers = append(barriers, c.barrier)
+		unsent := func(k *chunk) bool { return k.seq <= c.upTo.seq && k.state != chunkCommitting }
+		if c.upTo.changes <= changes && !slices.ContainsFunc(d.chunks, unsent) {
+			covered++
 		}
 	}
-	if n.scheduled {
-		return
-	}
-	n.scheduled = true
-	q := &n.c.closed
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	for _, k := range n.chunks {
-		if n.isPackableLocked(k) {
-			q.packable += k.n
+	return barriers, covered
+}
+
+// startClosed starts to write back the data of barriers. Small files share stripes.
+func (c *Client) startClosed(barriers []*commitqueue.Barrier) {
+	var now, contested []*inode
+	for _, b := range barriers {
+		if n := b.Value.(*inode); n.returnsAtClose() {
+			contested = append(contested, n)
+		} else {
+			now = append(now, n)
 		}
 	}
-	if q.inodes = append(q.inodes, n); len(q.inodes) == 1 {
-		ctxsync.Signal(q.added)
+	c.commitClosed(now, false)
+	if len(contested) > 0 {
+		c.wg.Go(func() { c.returnContested(contested) })
 	}
 }
 
-// SyncAll commits all dirty data and queued namespace operations, as syncfs(2) does. It returns the
-// first write-back error that no handle has reported, and leaves it for the file's next Sync.
-func (c *Client) SyncAll(ctx context.Context) error {
-	all := c.inodes.all()
-	err := c.commitAll(ctx, all)
-	for _, n := range all {
-		err = cmp.Or(err, n.secret())
-	}
-	return err
+// returnsAtClose reports whether the lease is to be returned with the closed data. If the file is
+// still open, its last close returns the lease.
+func (n *inode) returnsAtClose() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	wanted := n.state.Lease().Contested && n.state.State().IsExclusive()
+	n.returning.atLastClose = wanted && n.isOpen()
+	return wanted && !n.returning.atLastClose
 }
 
-// commitClosed starts the commits of closed files until the client ends.
-func (c *Client) commitClosed() {
-	q := &c.closed
-	for {
-		select {
-		case <-c.ctx.Done():
-			return
-		case <-q.added:
-		}
-		var pack packer
-		batch := q.gather(&c.core)
-		returns := make([]bool, len(batch))
-		for i, n := range batch { // first, so that the commits start together
-			if returns[i] = n.returnAtClose.Swap(false) && !c.inodes.isOpen(n); returns[i] {
-				c.exclusive.freezeForRecall(n.ino)
-			}
-		}
-		for i, n := range batch {
-			n.mu.Lock()
-			n.scheduled = false
-			if pack.takeLocked(n, anyChunk); returns[i] {
-				n.startReturnLocked() // in the same command
-			}
-			n.startCommitLocked()
-			n.mu.Unlock()
-		}
-		pack.start(c)
-		q.order.prune()
+func (c *Client) returnContested(inodes []*inode) {
+	for _, n := range inodes { // first, so that the commits start together
+		c.exclusive.freezeForRecall(n.ino)
 	}
+	c.queue.Together(func() { c.commitClosed(inodes, true) })
 }
 
-// gather waits for more files to be closed, and takes them all. A site that replicates waits only
-// once, to keep its lag low.
-func (q *closedFiles) gather(c *core) (batch []*inode) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	for range maxGatherRounds {
-		before := len(q.inodes)
-		q.mu.Unlock()
-		ctxtime.Sleep(c.ctx, c.commitDelay(q.delay))
-		q.mu.Lock()
-		l := c.maps.Current()
-		enough := q.packable >= l.StripeBytes()*3/4 || q.packable == 0 && len(q.inodes) >= enoughFiles
-		if enough || len(q.inodes) == before || l.Settings.Replicated {
-			break
+func (c *Client) commitClosed(inodes []*inode, returnLeases bool) {
+	var pack packer
+	for _, n := range inodes {
+		n.mu.Lock()
+		closed := func(k *chunk) bool { return len(n.closes) > 0 && k.seq <= n.closes[len(n.closes)-1].upTo.seq }
+		n.expediteLocked()
+		if pack.takeLocked(n, closed); returnLeases {
+			n.actLocked(n.state.Return()) // in the same command
 		}
+		n.writeBackLocked(closed, true)
+		n.mu.Unlock()
 	}
-	batch, q.inodes, q.packable = q.inodes, nil, 0
-	return batch
-}
-
-func (n *inode) startCommitLocked() {
-	n.sealLocked(anyChunk)
-	n.commitAttrsLocked()
+	pack.start(c)
 }

@@ -23,14 +23,13 @@ func TestClosedFilesAreCommittedTogether(t *testing.T) {
 func testClosedFilesAreCommittedTogether(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c, dir := cl.mountWriteBehind(t)
-	client.SetCloseDelay(c, client.CommitClosedAfter)
 	release := cl.stall(t, cfs.OpCreate)
 	_, commands := cl.countCommands()
 	var files []cfs.Ino
 	for k := range 200 {
 		files = append(files, untar(t, c, dir, fmt.Sprint(k), []byte("content")))
 	}
-	time.Sleep(2 * client.CommitClosedAfter) // Every commit has started by then.
+	time.Sleep(2 * client.QueueDelay) // Every commit has started by then.
 	release()
 	for _, i := range files {
 		testkit.Eventually(t, "the commit", func() bool { return cl.attr(i).Size == 7 })
@@ -45,14 +44,12 @@ func testClosedFilesAreCommittedTogether(t *testing.T) {
 }
 
 // A steady series of closes shares commits, and no file waits longer than documented.
-func TestClosedFileCommitStartsWithin100ms(t *testing.T) {
+func TestClosedFileCommitStartsWithin50ms(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		cl := newCluster(t, oneDevice)
 		c, dir := cl.mountWriteBehind(t)
-		client.SetCloseDelay(c, client.CommitClosedAfter)
 		const files, gapMS = 50, 11
-		// A started commit waits 5 ms in the combiner, and then crosses the simulated network.
-		const limit = (100 + 5 + 2) * time.Millisecond
+		const limit = (50 + 2) * time.Millisecond // The commit crosses the simulated network.
 		var closed []cfs.Ino
 		var closedAt []time.Time
 		committed, commits := 0, 0
@@ -60,7 +57,6 @@ func TestClosedFileCommitStartsWithin100ms(t *testing.T) {
 			if ms%gapMS == 0 && len(closed) < files {
 				closed = append(closed, untar(t, c, dir, fmt.Sprint(ms), []byte("content")))
 				closedAt = append(closedAt, time.Now())
-				must(t, c.SyncDir(t.Context(), dir))
 			}
 			time.Sleep(time.Millisecond)
 			synctest.Wait()

@@ -151,7 +151,9 @@ func connect(t testing.TB, cfg client.Config) *client.Client {
 	c, err := client.New(t.Context(), cfg)
 	must(t, err)
 	t.Cleanup(func() { unmount(t, c) })
-	client.SetCloseDelay(c, time.Hour) // Tests examine the dirty data of closed files.
+	if !cfg.WriteBehind {
+		client.SetQueueDelay(c, time.Hour) // Tests examine the dirty data of closed files.
+	}
 	testkit.Eventually(t, "a lease", func() bool { return client.LeaseLeft(c) > 0 })
 	return c
 }

@@ -32,30 +32,38 @@ func (c *Client) do(ctx context.Context, cred cfs.Cred, ops ...cfs.Op) ([]cfs.Re
 // doIn executes a command in a session, and replaces the session if it has expired. unsure reports
 // that an attempt before the last may have been executed too.
 func (c *Client) doIn(ctx context.Context, s *session.Session, cred cfs.Cred, ops []cfs.Op) (res []cfs.Result, unsure bool, err error) {
-	k, err := c.beginCommand(ctx, s, cred, ops)
+	if err := cmp.Or(c.standIns.Load().Check(ops), c.checkFence(ctx, s, ops)); err != nil {
+		return nil, false, err
+	}
+	leave, err := c.queue.Admit(ctx, c.writeBehind.describe(ops))
+	if err != nil {
+		return nil, false, err
+	}
+	return c.execute(ctx, s, cred, ops, leave)
+}
+
+// execute is doIn for a command that need not wait for the queue. It calls leave, unless that is
+// nil, when the command can no longer take effect.
+func (c *Client) execute(ctx context.Context, s *session.Session, cred cfs.Cred, ops []cfs.Op, leave func()) (res []cfs.Result, unsure bool, err error) {
+	k, err := c.beginCommand(ctx, s, cred, ops, leave)
 	if err != nil {
 		return nil, false, err
 	}
 	return c.finishCommand(ctx, k)
 }
 
-// command is a command that the cache and the write-behind queue know of.
+// command is a command that the cache and the commit queue know of.
 type command struct {
 	session.Command
 	change *metacache.Change
 	leave  func()
 }
 
-// beginCommand orders a command after the queued operations that it depends on, and tells the cache
-// about it. If it succeeds, the caller must call finishCommand.
-func (c *Client) beginCommand(ctx context.Context, s *session.Session, cred cfs.Cred, ops []cfs.Op) (*command, error) {
-	if err := cmp.Or(c.standIns.Load().Check(ops), c.checkFence(ctx, s, ops)); err != nil {
-		return nil, err
-	}
-	c.sessions.Ops.Charge(1)
-	leave, err := c.writeBehind.bypass(ctx, ops)
-	if err != nil {
-		return nil, err
+// beginCommand numbers a command, and tells the cache about it. If it succeeds, the caller must call
+// finishCommand.
+func (c *Client) beginCommand(ctx context.Context, s *session.Session, cred cfs.Cred, ops []cfs.Op, leave func()) (*command, error) {
+	if c.sessions.Ops.Charge(1); leave == nil {
+		leave = func() {}
 	}
 	k := &command{leave: leave}
 	if err := c.sessions.Begin(ctx, &k.Command, s, cred, ops); err != nil {
@@ -155,7 +163,7 @@ func (c *Client) reread(i cfs.Ino) {
 // askLeased is like ask, and requests leases. The answer may be cached under the grant.
 func (c *Client) askLeased(ctx context.Context, q *cfs.Query) (*cfs.Answer, metacache.Grant, error) {
 	// Wait before the grant is taken: queued operations that commit after that would void it.
-	if err := c.queue.awaitQuery(ctx, q); err != nil {
+	if err := c.queue.AwaitQuery(ctx, q); err != nil {
 		return nil, metacache.Grant{}, err
 	}
 	asked := c.cache.Clock() // first, so that a recall in the new generation counts
@@ -167,9 +175,14 @@ func (c *Client) askLeased(ctx context.Context, q *cfs.Query) (*cfs.Answer, meta
 
 // ask sends a query after the queued operations that it depends on; see session.Conn.Query.
 func (c *Client) ask(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
-	if err := c.queue.awaitQuery(ctx, q); err != nil {
+	if err := c.queue.AwaitQuery(ctx, q); err != nil {
 		return nil, err
 	}
+	return c.query(ctx, q)
+}
+
+// query is ask without the wait.
+func (c *Client) query(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 	if err := c.pace(ctx, 1); err != nil {
 		return nil, err
 	}

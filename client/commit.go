@@ -4,240 +4,244 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/client/internal/session"
-	"github.com/claudefs/claudefs/internal/invariants"
+	"github.com/claudefs/claudefs/client/internal/coherence"
+	"github.com/claudefs/claudefs/client/internal/commitqueue"
+	"github.com/claudefs/claudefs/client/internal/metacache"
+	"github.com/claudefs/claudefs/internal/optrace"
 )
 
-// Limits of one commit.
-const (
-	maxBatchExtents = 256
-	maxBatchInline  = 1 << 20
-)
+// directWait bounds how long a flush blocks its thread for a reply. It cannot be interrupted
+// meanwhile.
+const directWait = 5 * time.Millisecond
 
-// kickLocked starts the inode's committer goroutine if it is not running.
-func (n *inode) kickLocked() {
-	if n.becomeCommitterLocked() {
-		go n.commitPut(nil)
+// commit is a commit of an inode, which has at most one at a time. Under the exclusive lease it
+// goes through the queue. Otherwise it may wait for another client's range lease, and is sent alone.
+type commit struct {
+	commitqueue.Entry
+	n            *inode
+	chunks       []*chunk
+	hasAttrs     bool // it includes dirtyData.sent
+	leased       bool
+	returnsLease bool
+	baseGen      uint64            // of the attributes that it was built from
+	change       *metacache.Change // set if it is in the queue
+}
+
+// advanceLocked starts the inode's next commit, if there is one.
+func (n *inode) advanceLocked() {
+	if w := n.nextCommitLocked(); w != nil {
+		n.sendLocked(w)
 	}
 }
 
-// becomeCommitterLocked makes the caller the inode's committer, unless there is one. The role ends
-// when takeWork returns nil.
-func (n *inode) becomeCommitterLocked() bool {
-	if n.committing {
+// nextCommitLocked builds the next commit, or returns nil. Deferred attribute changes go with the
+// last chunk that precedes them, and the return of the exclusive lease goes with the last of all.
+func (n *inode) nextCommitLocked() *commit {
+	d, lease := &n.dirty, n.state.Lease().Session
+	if n.commit != nil || d.isEmpty() && n.state.State() != coherence.Returning {
+		return nil
+	}
+	w := &commit{n: n, chunks: d.takeChunks(n.c.maps.Current().StripeBytes()), baseGen: n.attr.Gen}
+	w.Session, w.Inodes, w.Value = n.c.sessions.Current(), []cfs.Ino{n.ino}, w
+	size := n.attr.Size
+	if len(w.chunks) > 0 {
+		w.Session, w.Ops = w.chunks[0].sess, []cfs.Op{n.writeOpLocked(w.chunks)}
+		for _, k := range w.chunks {
+			size = max(size, k.end())
+		}
+	}
+	w.leased = lease == w.Session.ID
+	if (w.leased || lease == 0) && d.pending.mask != 0 && (d.pendingDue || len(w.chunks) > 0) && d.startsAfter(len(w.chunks), d.pendingSeq) {
+		d.pending.attr.CtimeNS = n.overlayLocked().CtimeNS // Commit the ctime that stat shows.
+		w.Ops, w.hasAttrs = append(w.Ops, d.pending.ops(n.ino, size, d.mtimeNS)...), true
+		d.sent, d.pending, d.pendingDue, d.changesSent = d.pending, attrDelta{}, false, d.changes
+	}
+	for i := range w.Ops {
+		w.Ops[i].Lease = w.leased
+	}
+	// An open file is registered first, with a query that may wait for the closed data.
+	waitsForItself := len(w.Ops) > 0 && len(n.closes) > 0 && n.isOpen()
+	if w.leased && n.state.State() == coherence.Returning && d.pending.mask == 0 && d.startsAfter(len(w.chunks), n.returning.after) && !waitsForItself {
+		w.Ops, w.returnsLease = append(w.Ops, cfs.Op{Kind: cfs.OpSurrender, Ino: n.ino}), true
+	}
+	if len(w.Ops) == 0 {
+		return nil
+	}
+	n.commit = w
+	return w
+}
+
+func (n *inode) writeOpLocked(chunks []*chunk) cfs.Op {
+	op := cfs.Op{Kind: cfs.OpWrite, Ino: n.ino, Exclusive: chunks[0].atEnd}
+	op.Attr.MtimeNS = n.dirty.wroteNS // The last write may have gone into an earlier chunk.
+	if s := n.state.State(); s == coherence.Shared || s == coherence.Ranged {
+		op.Mask = cfs.SetCtime // Another client may have raised it beyond wroteNS.
+	}
+	if chunks[0].ranged {
+		op.Flags = cfs.WriteRanged
+	}
+	for _, k := range chunks {
+		op.Extents = append(op.Extents, k.extents...)
+		for _, e := range k.epochs() {
+			if !slices.Contains(op.Epochs, e) {
+				op.Epochs = append(op.Epochs, e)
+			}
+		}
+	}
+	return op
+}
+
+// sendLocked sends a commit in the background.
+func (n *inode) sendLocked(w *commit) {
+	c := n.c
+	if w.returnsLease && !n.state.Lease().Dir && n.isOpen() && !c.ending.Load() {
+		c.wg.Go(func() {
+			n.register(c.ctx) // before another client can unlink it
+			n.mu.Lock()
+			defer n.mu.Unlock()
+			n.queueLocked(w)
+		})
+		return
+	}
+	n.queueLocked(w)
+}
+
+func (n *inode) queueLocked(w *commit) {
+	c := n.c
+	if w.leased {
+		barriers, covered := n.barriersLocked(w)
+		ok := c.queue.Commit(&w.Entry, barriers, covered)
+		if !ok && w.returnsLease && len(w.Ops) > 1 { // The next commit returns the lease.
+			w.Ops, w.returnsLease = w.Ops[:len(w.Ops)-1], false
+			ok = c.queue.Commit(&w.Entry, barriers, covered)
+		}
+		if ok {
+			if w.change = c.cache.Begin(c.local.grant(w.Session), w.Ops, nil); n.waiters > 0 {
+				n.expediteLocked()
+			}
+			return
+		}
+	}
+	c.wg.Go(func() {
+		ctx, end := c.conn.BeginTrace(optrace.Commit, n.ino)
+		c.stats.commits.Add(1)
+		res, _, err := c.execute(ctx, w.Session, cfs.Cred{}, w.Ops, nil)
+		end(err)
+		w.finish(res, err)
+	})
+}
+
+// expediteLocked tells the queue that a caller waits for the inode's commit.
+func (n *inode) expediteLocked() {
+	if w := n.commit; w != nil && w.change != nil && !n.returning.batched {
+		n.c.queue.Expedite(&w.Entry)
+	}
+}
+
+// commitOnThreadLocked sends a commit on the thread of a flush, if the client has nothing else to
+// send, which saves four hand-overs between threads. Anything that could take long is left to a
+// goroutine, so that the flush can still be interrupted. It unlocks n.mu meanwhile.
+func (n *inode) commitOnThreadLocked(ctx context.Context, w *commit) bool {
+	c := n.c
+	if !c.cfg.BlockThreads || w.returnsLease || c.queue.HasChanges() || !c.sessions.Idle() {
 		return false
 	}
-	n.committing = true
-	n.c.wg.Add(1)
+	noWait, cancel := context.WithCancel(context.Background())
+	cancel()
+	k, err := c.beginCommand(noWait, w.Session, cfs.Cred{}, w.Ops, nil)
+	if err != nil {
+		return false
+	}
+	defer optrace.From(ctx).Since(optrace.Commit, time.Now())
+	n.mu.Unlock()
+	defer n.mu.Lock()
+	c.stats.commits.Add(1)
+	traced, end := c.conn.BeginTrace(optrace.Commit, n.ino)
+	finish := func() {
+		res, _, err := c.finishCommand(traced, k)
+		end(err)
+		w.finish(res, err)
+	}
+	if c.sessions.Start(traced, &k.Command, directWait) {
+		finish()
+	} else {
+		c.wg.Go(finish)
+	}
 	return true
 }
 
-// work is the content of one commit of an inode.
-type work struct {
-	batch        []*chunk
-	ops          []cfs.Op
-	sess         *session.Session
-	hasAttrs     bool // includes the attribute changes in n.sent
-	returnsLease bool
-	lazy         bool // may wait to be combined with others
-
-	// Set if a flush has sent the command itself.
-	sent     *command
-	traceCtx context.Context
-	traceEnd func(error)
-}
-
-// commitPut commits w, if it is not nil, and then the chunks that have been put, oldest first.
-func (n *inode) commitPut(w *work) {
-	if w == nil {
-		w = n.takeWork()
-	}
-	for ; w != nil; w = n.takeWork() {
-		n.commitWork(w)
-	}
-}
-
-// takeWork returns the committer's next commit. If there is none, the caller is no longer the
-// committer.
-func (n *inode) takeWork() *work {
-	n.mu.Lock()
-	w := n.nextWorkLocked()
-	if invariants.Enabled {
-		n.checkWriteBackLocked()
-	}
-	if w == nil {
-		n.committing = false
-		n.mu.Unlock()
-		n.c.inodes.settle(n)
-		n.c.wg.Done()
-		return nil
-	}
-	n.away, n.awayGen = true, n.attr.Gen
-	n.mu.Unlock()
-	return w
-}
-
-func (n *inode) commitWork(w *work) {
-	if w.returnsLease && !n.isDirectory() && !n.c.ending.Load() && n.c.inodes.isOpen(n) {
-		n.register(n.c.ctx) // before another client can unlink it
-	}
-	res, err := n.c.carry(n, w)
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.away = false
-	n.doneLocked(w, res, err)
-}
-
-// overtaken reports whether a commit is in flight that was built from a state older than gen. The
-// caller cannot tell whether gen includes that commit.
-func (n *inode) overtaken(gen uint64) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.away && gen > n.awayGen
-}
-
-// awaitOvertaken waits until overtaken is false.
-func (n *inode) awaitOvertaken(ctx context.Context, gen uint64) error {
-	if !n.overtaken(gen) {
-		return nil
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.waitLocked(ctx, func() bool { return !n.away || gen <= n.awayGen })
-}
-
-// nextWorkLocked returns the next commit, or nil. Pending attribute changes go with the last chunk
-// that precedes them, and the return of the exclusive lease goes with the last chunk of all.
-func (n *inode) nextWorkLocked() *work {
-	w := &work{batch: n.nextBatchLocked(), sess: n.leaseSession, lazy: n.waiting == 0 || n.batchRecalled}
-	if w.sess == nil {
-		w.sess = n.c.sessions.Current()
-	}
-	size := n.attr.Size
-	if len(w.batch) > 0 {
-		w.sess = w.batch[0].sess
-		op := cfs.Op{Kind: cfs.OpWrite, Ino: n.ino, Exclusive: w.batch[0].atEnd}
-		op.Attr.MtimeNS = n.wroteNS // the last write may have gone into an earlier chunk
-		if n.lease == leaseNone && n.shared {
-			op.Mask = cfs.SetCtime // another client may have raised it beyond wroteNS
-		}
-		if w.batch[0].ranged {
-			op.Flags, w.lazy = cfs.WriteRanged, false // A combined command could wait for another holder.
-		}
-		for _, k := range w.batch {
-			op.Extents = append(op.Extents, k.extents...)
-			for _, e := range k.epochs() {
-				if !slices.Contains(op.Epochs, e) {
-					op.Epochs = append(op.Epochs, e)
-				}
-			}
-			size = max(size, k.end())
-		}
-		w.ops = append(w.ops, op)
-	}
-	through := func(seq uint64) bool { // this commit completes the chunks up to seq
-		return len(w.batch) == len(n.chunks) || n.chunks[len(w.batch)].seq > seq
-	}
-	if n.pendingAttrs.mask != 0 && (n.pendingDue || len(w.batch) > 0) && through(n.pendingSeq) {
-		w.hasAttrs = true
-		n.pendingAttrs.attr.CtimeNS = n.overlayLocked().CtimeNS // commit the ctime that stat shows
-		w.ops = append(w.ops, n.pendingAttrs.ops(n.ino, size, n.mtimeNS)...)
-		n.sentAttrs, n.pendingAttrs, n.pendingDue, n.attrChangesSent = n.pendingAttrs, attrDelta{}, false, n.attrChanges
-	}
-	mine := n.lease != leaseNone && n.leaseSession == w.sess
-	for i := range w.ops {
-		w.ops[i].Lease = mine
-	}
-	if n.lease == leaseReturning && n.pendingAttrs.mask == 0 && through(n.returnSeq) {
-		w.returnsLease = true
-		w.ops = append(w.ops, cfs.Op{Kind: cfs.OpSurrender, Ino: n.ino})
-	}
-	if len(w.ops) == 0 {
-		return nil
-	}
-	return w
-}
-
-// nextBatchLocked returns the chunks of the next commit: the oldest ones that have been put in one
-// session, so that writes become visible in order. The committer owns them until doneLocked.
-func (n *inode) nextBatchLocked() []*chunk {
-	if len(n.chunks) > 0 && n.chunks[0].atEnd && n.chunks[0].seq > n.pendingSeq && n.pendingAttrs.mask&cfs.SetSize != 0 {
-		n.pendingDue = true // the append depends on the pending size
-		return nil
-	}
-	if awaitsRangedPuts(n.chunks, n.c.maps.Current().StripeBytes()) {
-		return nil
-	}
-	var batch []*chunk
-	extents, inline := 0, 0
-	for _, k := range n.chunks {
-		if k.state != chunkPut || len(batch) > 0 && (k.sess != batch[0].sess || k.ranged != batch[0].ranged || k.atEnd || batch[0].atEnd) {
-			break
-		}
-		extents += len(k.extents)
-		if k.extents[0].Kind == cfs.ExtentInline {
-			inline += k.n
-		}
-		if len(batch) > 0 && (extents > maxBatchExtents || inline > maxBatchInline) {
-			break
-		}
-		k.state = chunkCommitting
-		batch = append(batch, k)
-	}
-	return batch
-}
-
-// carry sends a commit. It batches the commit with others if no caller waits for it, and splits it
-// if it replaces too many extents for one command.
-func (c *Client) carry(n *inode, w *work) (res []cfs.Result, err error) {
-	ctx, end := w.traceCtx, w.traceEnd
-	if w.sent == nil {
-		ctx, end = c.beganCommit(n, w)
-	}
-	defer func() { end(err) }()
-	if w.sent != nil {
-		res, _, err = c.finishCommand(ctx, w.sent)
-	} else if queued, ok, err2 := c.writeBehind.piggyback(ctx, n, w); ok {
-		res, err = queued, err2
-	} else if w.lazy {
-		res, err = c.combiner.carry(c, w.sess, w.ops)
+// dequeued handles the outcome of a commit in the queue.
+func (w *commit) dequeued(res []cfs.Result, leased bool, err error) {
+	w.n.mu.Lock() // queueLocked may still be running.
+	w.change.End(res, leased)
+	w.change = nil
+	w.n.mu.Unlock()
+	if err == nil {
+		w.finish(res, nil)
 	} else {
-		c.stats.commits.Add(1)
-		res, _, err = c.doIn(ctx, w.sess, cfs.Cred{}, w.ops)
+		w.n.c.wg.Go(func() { w.finish(nil, err) })
 	}
-	if errors.Is(err, cfs.Conflict) { // another client has appended; fetch the new size
-		a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryGetAttr, Ino: n.ino, Session: w.sess.ID})
+}
+
+// finish handles the outcome of a commit, and starts the next. After an error it may send requests.
+func (w *commit) finish(res []cfs.Result, err error) {
+	n := w.n
+	if err != nil {
+		res, err = w.examine(err)
+	}
+	n.mu.Lock()
+	if err == nil {
+		if n.dropExtentsLocked(); w.leased {
+			n.committedLocked(res[len(res)-1].Attr)
+		}
+	}
+	n.doneLocked(w, err)
+	n.commit = nil
+	n.movedLocked()
+	n.advanceLocked()
+	n.mu.Unlock()
+	n.c.inodes.settle(n)
+}
+
+// examine finds out what a refusal means, and splits a commit that replaces too many extents for
+// one command. Its requests bypass the queue, which may be waiting for this commit.
+func (w *commit) examine(err error) ([]cfs.Result, error) {
+	n, c := w.n, w.n.c
+	switch cfs.KindOf(err) {
+	case cfs.Conflict: // Another client has appended.
+		a, err := c.query(c.ctx, &cfs.Query{Kind: cfs.QueryGetAttr, Ino: n.ino, Session: w.Session.ID})
 		if err != nil {
 			return nil, err
 		}
 		n.observe(a.Attr)
+	case cfs.NoLease:
+		n.checkDeleted(c.ctx)
+	case cfs.TooBig:
+		if len(w.chunks) == 0 {
+			break
+		}
+		send := func(ops ...cfs.Op) ([]cfs.Result, error) {
+			c.stats.commits.Add(1)
+			res, _, err := c.execute(c.ctx, w.Session, cfs.Cred{}, ops, nil)
+			return res, err
+		}
+		res, err := commitSplit(w.Ops[0], send)
+		if err != nil || len(w.Ops) == 1 {
+			return res, err
+		}
+		return send(w.Ops[1:]...)
 	}
-	if errors.Is(err, cfs.NoLease) {
-		n.checkDeleted(ctx)
-	}
-	if !errors.Is(err, cfs.TooBig) || len(w.batch) == 0 {
-		return res, err
-	}
-	a, err := n.commitOp(ctx, w.sess, w.ops[0])
-	if err != nil || len(w.ops) == 1 {
-		return []cfs.Result{{Attr: a}}, err
-	}
-	res, _, err = c.doIn(ctx, w.sess, cfs.Cred{}, w.ops[1:])
-	return res, err
+	return nil, err
 }
 
-// commitOp commits extents in the session that put them, and splits the operation if it replaces
-// too many extents for one command.
-func (n *inode) commitOp(ctx context.Context, s *session.Session, op cfs.Op) (cfs.Attr, error) {
-	n.c.stats.commits.Add(1)
-	res, _, err := n.c.doIn(ctx, s, cfs.Cred{}, []cfs.Op{op})
-	if err == nil {
-		return res[0].Attr, nil
-	}
+// commitSplit sends an OpWrite, in parts if it replaces too many extents for one command.
+func commitSplit(op cfs.Op, send func(...cfs.Op) ([]cfs.Result, error)) ([]cfs.Result, error) {
+	res, err := send(op)
 	if !errors.Is(err, cfs.TooBig) || len(op.Extents) == 1 && op.Extents[0].Len < 2 {
-		return cfs.Attr{}, err
+		return res, err
 	}
 	first, second := op, op
 	if half := len(op.Extents) / 2; half > 0 {
@@ -247,46 +251,33 @@ func (n *inode) commitOp(ctx context.Context, s *session.Session, op cfs.Op) (cf
 		mid := x.Off + x.Len/2
 		first.Extents, second.Extents = []cfs.Extent{x.Slice(x.Off, mid)}, []cfs.Extent{x.Slice(mid, x.End())}
 	}
-	if a, err := n.commitOp(ctx, s, first); err != nil {
-		return a, err
+	if _, err := commitSplit(first, send); err != nil {
+		return nil, err
 	}
-	return n.commitOp(ctx, s, second)
+	return commitSplit(second, send)
 }
 
-// doneLocked finishes a commit. Chunks that met a stale epoch or the inline limit are put again.
-// Any other failure becomes a write-back error.
-func (n *inode) doneLocked(w *work, res []cfs.Result, err error) {
-	if err == nil {
-		n.dropExtentsLocked()
-	}
-	failed := err
-	if len(w.batch) > 0 && n.batchDoneLocked(w.batch, err) {
-		failed = nil // the attribute changes are retried
-	}
-	if w.hasAttrs {
-		again := err != nil && len(w.batch) > 0 && n.lease != leaseNone && n.leaseSession == w.sess && !losesLease(err)
-		if again {
-			n.requeueAttrsLocked()
-		} else if n.pendingAttrs.mask == 0 { // later changes may have been discarded
-			n.attrChangesDone = n.attrChanges
-		} else {
-			n.attrChangesDone = max(n.attrChangesDone, n.attrChangesSent)
-		}
-		n.sentAttrs = attrDelta{}
-		if !again && failed != nil && len(w.batch) == 0 {
-			n.failLocked(failed)
+// doneLocked removes what a commit has completed or lost, and prepares the rest for a retry.
+func (n *inode) doneLocked(w *commit, err error) {
+	d := &n.dirty
+	n.chunksDoneLocked(w.chunks, err)
+	switch {
+	case !w.hasAttrs:
+	case err != nil && len(w.chunks) > 0 && n.state.Lease().Session == w.Session.ID && !losesLease(err):
+		d.requeueAttrs()
+		n.sealLocked(func(*chunk) bool { return false }, true)
+	default:
+		if d.finishAttrs(); err != nil && len(w.chunks) == 0 {
+			n.loseLocked(err)
 		}
 	}
-	if losesLease(err) || w.returnsLease && (err == nil || len(w.batch) == 0 && !w.hasAttrs) {
-		if n.lease != leaseNone && n.leaseSession == w.sess {
-			n.dropLeaseLocked()
-		}
-		if losesLease(err) && n.pendingAttrs.mask != 0 { // it can never be committed
-			n.pendingAttrs, n.attrChangesDone = attrDelta{}, n.attrChanges
-			n.failLocked(err)
-		}
+	if losesLease(err) && w.leased && d.pending.mask != 0 { // It can never be committed.
+		d.dropPending()
+		n.loseLocked(err)
 	}
-	n.movedLocked()
+	if losesLease(err) || w.returnsLease && (err == nil || len(w.Ops) == 1) {
+		n.releaseLeaseLocked(w.Session.ID)
+	}
 }
 
 // losesLease reports whether err means that the exclusive lease is lost.
@@ -294,38 +285,33 @@ func losesLease(err error) bool {
 	return errors.Is(err, cfs.NoLease) || errors.Is(err, cfs.NoSession)
 }
 
-// batchDoneLocked finishes the chunks of a commit. It reports whether it has handled err, by
-// retrying the chunks or by recording a write-back error.
-func (n *inode) batchDoneLocked(batch []*chunk, err error) bool {
-	live := batch[:0]
-	for _, k := range batch {
-		if k.state == chunkDropped { // by a lost session, which has been reported
-			n.free(k)
+// chunksDoneLocked finishes the chunks of a commit. Those that met another client's append, a stale
+// epoch or the inline limit are retried. Any other failure becomes a write-back error.
+func (n *inode) chunksDoneLocked(chunks []*chunk, err error) {
+	var live []*chunk
+	for _, k := range chunks {
+		if k.state == chunkDropped { // It is deleted, or its loss has been recorded.
+			n.c.free(k)
 			continue
 		}
 		k.state = chunkPut
 		live = append(live, k)
 	}
-	switch cfs.KindOf(err) {
-	case cfs.InlineFull:
+	switch kind := cfs.KindOf(err); {
+	case kind == cfs.InlineFull:
 		n.c.sessions.InlineFull.Store(true)
 		n.putAgainLocked(live)
-		return true
-	case cfs.Conflict: // another client appended first
+	case kind == cfs.Conflict:
 		for _, k := range live {
 			k.move(n.attr.Size)
 		}
-		return true
-	case cfs.StaleEpoch:
+	case kind == cfs.StaleEpoch:
 		n.c.stats.stripes.PutRetries.Add(uint64(len(live)))
 		n.putAgainLocked(live)
-		return true
-	}
-	if len(live) > 0 {
+	case len(live) > 0:
 		last := live[len(live)-1].seq
-		n.leaveLocked(func(o *chunk) bool { return o.seq <= last }, err)
+		n.removeChunksLocked(func(k *chunk) bool { return k.seq <= last }, err)
 	}
-	return err != nil && len(live) > 0
 }
 
 // putAgainLocked puts the chunks of a batch again.
@@ -343,4 +329,21 @@ func (n *inode) putAgainLocked(batch []*chunk) {
 			n.put(ks)
 		})
 	}
+}
+
+// overtaken reports whether a commit is in flight that was built from a state older than gen. The
+// caller cannot tell whether gen includes that commit.
+func (n *inode) overtaken(gen uint64) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.overtakenLocked(gen)
+}
+
+func (n *inode) overtakenLocked(gen uint64) bool { return n.commit != nil && gen > n.commit.baseGen }
+
+// awaitOvertaken waits until overtaken is false.
+func (n *inode) awaitOvertaken(ctx context.Context, gen uint64) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.waitLocked(ctx, func() bool { return !n.overtakenLocked(gen) })
 }

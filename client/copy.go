@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/commitqueue"
 )
 
 // maxRecopy is how often a copy reads its source's extents again because a stripe that
@@ -19,7 +20,7 @@ const maxRecopy = 5
 // nothing. InlineFull means that the range cannot be copied by reference for now:
 // read and write instead.
 func (f *File) CopyRange(ctx context.Context, dst *File, srcOff, dstOff, n uint64, mask cfs.SetMask) (uint64, error) {
-	if err := dst.failure(ctx); err != nil {
+	if err := dst.checkError(ctx, true); err != nil {
 		return 0, err
 	}
 	if err := f.c.pace(ctx, 0); err != nil {
@@ -49,8 +50,8 @@ func (f *File) CopyRange(ctx context.Context, dst *File, srcOff, dstOff, n uint6
 	}
 	var done uint64
 	err := dst.n.settled(ctx, func() (err error) {
-		// Not while nobody knows that the source has lost something since it was opened. This is no telling: the caller takes it for dst's.
-		if err := f.secret(); err != nil && f.n.toldUpTo() == 0 {
+		// The source's error stays pending, because the caller attributes it to dst.
+		if err := f.unreportedError(); err != nil {
 			return err
 		}
 		done, err = f.copyRange(ctx, dst, srcOff, dstOff, n, mask)
@@ -129,7 +130,7 @@ func (f *File) copyRows(ctx context.Context, dst *File, a *cfs.Answer, at, end, 
 		if x.Kind == cfs.ExtentInline {
 			inline += x.Len
 		}
-		if len(op.Extents)+2 > maxBatchExtents || len(op.Extents) > 0 && inline > maxBatchInline {
+		if len(op.Extents)+2 > commitqueue.MaxExtents || len(op.Extents) > 0 && inline > commitqueue.MaxInline {
 			end = x.Off
 			break
 		}
@@ -143,7 +144,12 @@ func (f *File) copyRows(ctx context.Context, dst *File, a *cfs.Answer, at, end, 
 	}
 	op.Extents = appendHole(op.Extents, pos, end, at, to)
 	op.Attr.Size = to + (end - at)
-	if _, err := dst.n.commitOp(ctx, f.c.sessions.Current(), op); err != nil {
+	s := f.c.sessions.Current()
+	if _, err := commitSplit(op, func(ops ...cfs.Op) ([]cfs.Result, error) {
+		f.c.stats.commits.Add(1)
+		res, _, err := f.c.doIn(ctx, s, cfs.Cred{}, ops)
+		return res, err
+	}); err != nil {
 		return 0, err
 	}
 	return end - at, nil

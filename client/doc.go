@@ -28,6 +28,8 @@
 // A read lease lets the client cache an answer until the leader recalls it. An exclusive lease also
 // lets it buffer changes to the inode.
 //
+// Closed data is what was written to a file before a Flush or Close.
+//
 // A chunk is a contiguous run of dirty data. It is sealed, then put (written as stripes by package
 // stripeio, or kept inline if it is small), then committed by a command.
 //
@@ -37,24 +39,15 @@
 //
 // # Structure
 //
-//	internal/session    connections, commands, heartbeats, lease expiry, space reservations
-//	internal/metacache  attributes, entries and listings under leases
-//	internal/stripeio   erasure-coded reads and writes
-//	internal/locks      fcntl and flock locks
-//	internal/restripe   background restriping
+//	internal/coherence    the state machine of an inode, and its rights
+//	internal/commitqueue  the order and batching of commits
+//	internal/session      connections, commands, heartbeats, lease expiry, space reservations
+//	internal/metacache    attributes, entries and listings under leases
+//	internal/stripeio     erasure-coded reads and writes
+//	internal/locks        fcntl and flock locks
+//	internal/restripe     background restriping
 //
-//	requests         command.go, session.go, recall.go, observer.go, localview.go, sync.go
-//	lost sessions    fence.go, salvage.go
-//	hand-over        suspend.go, resume.go, savedsession.go
-//	namespace        namespace.go, rename.go, removal.go, orphan.go, hold.go, xattr.go
-//	listings         dirpage.go, dirstream.go (by cookie), dir.go (by name)
-//	exclusive lease  exclusive.go, pendingattrs.go, acquire.go
-//	write-behind     writebehind.go, queue*.go, lostnames.go
-//	open files       file.go, inode.go, table.go, share.go, ranges.go, atime.go
-//	reading          reader.go, extents.go
-//	writing          chunk.go, memory.go, quota.go, writer.go, commit.go, writeback.go
-//	small files      closed.go, pack.go
-//	prefetching      ahead.go, walk.go, statahead.go, predict.go
+// docs/dev/client.md has the table of states and rights, and docs/dev/code-index.md lists the files.
 //
 // # Coherence
 //
@@ -70,8 +63,9 @@
 // items bypass the cache until a later command has fenced it.
 //
 // The client gets an exclusive lease on each inode that it creates, and on an uncontended directory
-// that it changes. Changes to such an inode stay in memory until a recall, fsync, soon after
-// close, 5 s, or memory pressure. The lease of a closed file is returned after 5 s without use.
+// that it changes. Changes to such an inode stay in memory until a recall, fsync, 50 ms after
+// close, 5 s, or memory pressure. The lease of a closed file is returned after 5 s without use. No
+// create, link, rename or unlink is committed before earlier closed data.
 //
 // With [Config.WriteBehind], creates, removals, renames and attribute changes in an exclusively
 // leased directory are applied in memory and committed in order by a queue. Any other command or
@@ -89,8 +83,9 @@
 // leases hold.
 //
 // A file is write-shared if several clients have it open and at least one can write. Write then
-// commits before it returns, unless a range lease covers it. An unleased append commits on the condition that the file still ends at its
-// offset, and moves otherwise. [Client.SetLock] also commits dirty data and revalidates the inode.
+// commits before it returns, unless a range lease covers it. An unleased append commits on the
+// condition that the file still ends at its offset, and moves otherwise. [Client.SetLock] also
+// commits dirty data and revalidates the inode.
 //
 // # Expired sessions
 //
@@ -104,10 +99,9 @@
 //
 //  1. An inode's chunks are in the order of their creation, ranged ones first, and each has its
 //     buffer.
-//  2. The chunks in a commit are the oldest, and the inode then has a committer.
+//  2. The chunks in a commit are the oldest, and an inode has one commit at a time.
 //  3. Every attribute change is deferred, in flight or done, so a flush cannot wait for ever.
-//  4. An exclusive lease belongs to a session, and no queued operation completes twice.
-//  5. Queued operations complete in order, after they were sent.
+//  4. No queued operation completes twice.
 //
 // # Lock order
 //
@@ -115,7 +109,7 @@
 //	  writeBehind.mu
 //	    inodeTable shard
 //	      inode.mu
-//	        namespaceQueue.mu
+//	        the commit queue
 //	          one cache shard
 //	        all other mutexes
 //
@@ -131,7 +125,8 @@
 // [ForgetTimeout]. The observer may wait for pages under I/O, so it runs on its own goroutine with
 // no lock held, and a read never waits for a command: it does not register an inode again that the
 // leader knows to be open. The exception is a file whose creation or removal is still queued.
-// Returning an exclusive lease needs puts and a command on an inode that this session owns, for
-// which the leader recalls nothing. So no work that another client waits for depends on another
-// client.
+// Returning an exclusive lease needs puts, and commands on inodes that this session has leased, for
+// which the leader recalls no exclusive lease. So no work that another client waits for depends on
+// another client. A commit never waits for the queue except as one of its entries, because the
+// queue may be waiting for that commit.
 package client

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/client/internal/session"
@@ -21,40 +22,13 @@ const (
 	maxExclusive = 64 << 10
 	// Above crowdedExclusive, leases are returned before they are idle.
 	crowdedExclusive = maxExclusive * 3 / 4
-	// The lease of a closed file, and of a directory, is returned after this long without use.
-	idleFileLease = commitAfter
-	idleDirLease  = 10 * time.Second
 )
 
-// leaseStatus is the status of an inode's exclusive lease.
-type leaseStatus uint8
-
-const (
-	leaseNone      leaseStatus = iota
-	leaseHeld                  // no other client can see or change the inode
-	leaseReturning             // new changes are handled as if there were no lease
-)
-
-// exclusiveState is an inode's exclusive lease, and the attribute changes that it defers. inode.mu
-// guards it.
-type exclusiveState struct {
-	lease        leaseStatus
-	leaseSession *session.Session
-	isDir        bool
-	lastUsed     time.Time
-	freeze       ttlFreeze
-	returnSeq    uint64 // the last chunk to commit before the lease is returned
-	// batchRecalled is set if the lease is recalled with many others, so that they share commands.
-	batchRecalled bool
-
-	// Deferred attribute changes, and those in flight.
-	pendingAttrs, sentAttrs attrDelta
-	pendingSince            time.Time // time of the oldest deferred change
-	pendingSeq              uint64    // the last chunk that precedes them
-	pendingDue              bool
-	attrChanges             uint64 // number of changes so far
-	attrChangesSent         uint64 // as of sentAttrs
-	attrChangesDone         uint64 // committed or failed
+// leaseReturn says how an inode's exclusive lease is returned. inode.mu guards it.
+type leaseReturn struct {
+	after       uint64 // the last chunk to commit first
+	batched     bool   // it is recalled with many others, so that they share commands
+	atLastClose bool
 }
 
 // adopt records the exclusive lease that a reply has granted. It does nothing if a recall has
@@ -74,14 +48,12 @@ func (e *exclusiveLeases) adopt(s *session.Session, a *cfs.Attr, parent cfs.Ino,
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.observeLocked(*a)
-	if n.lease != leaseNone {
+	if !n.state.Grant(e.describe(s, a.IsDir(), parent), time.Now()) {
 		return
 	}
-	n.lease, n.leaseSession, n.isDir, n.lastUsed = leaseHeld, s, a.IsDir(), time.Now()
 	e.countHeld()
 	switch {
-	case !n.isDir:
-		n.returnAtClose.Store(e.policy.isShared(parent, e.leases.Now()))
+	case !a.IsDir():
 	case isNew:
 		e.cache.NewListing(a.Ino, parent, g.Clock)
 	default:
@@ -90,26 +62,35 @@ func (e *exclusiveLeases) adopt(s *session.Session, a *cfs.Attr, parent cfs.Ino,
 	}
 }
 
-// dropLeaseLocked records the end of the exclusive lease. The caller wakes the waiters.
-func (n *inode) dropLeaseLocked() {
-	if n.lease == leaseReturning {
+// describe returns the lease that a session gets on an inode in a directory.
+func (e *exclusiveLeases) describe(s *session.Session, isDir bool, parent cfs.Ino) coherence.Lease {
+	return coherence.Lease{Session: s.ID, Dir: isDir, Contested: !isDir && e.policy.isShared(parent, e.leases.Now())}
+}
+
+// releaseLeaseLocked records the end of a session's exclusive lease. The caller wakes the waiters.
+func (n *inode) releaseLeaseLocked(s cfs.SessionID) {
+	was, isDir := n.state.State(), n.state.Lease().Dir
+	if !n.state.Release(s).Has(coherence.DropContent) {
+		return
+	}
+	if n.returning = (leaseReturn{}); was == coherence.Returning {
 		n.c.exclusive.returning.Add(-1)
 	}
-	n.lease, n.leaseSession, n.freeze, n.batchRecalled = leaseNone, nil, ttlFreeze{}, false
 	n.noXattrs.Store(false)
 	n.dropExtentsLocked()
 	n.c.exclusive.held.Add(-1)
-	n.c.cache.NoteLeaseReturned(n.ino)
-	if n.isDir {
+	if n.c.cache.NoteLeaseReturned(n.ino); isDir {
 		n.c.cache.EvictListing(n.ino)
 	}
 }
 
-func (n *inode) holdsLease() bool {
+func (n *inode) currentState() coherence.State {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.lease == leaseHeld
+	return n.state.State()
 }
+
+func (n *inode) holdsLease() bool { return n.currentState().IsExclusive() }
 
 // holdsLease reports whether the session has an inode's exclusive lease. The caller checks for
 // expiry.
@@ -130,7 +111,7 @@ func (t *inodeTable) exclusiveAttr(i cfs.Ino) (cfs.Attr, bool) {
 func (n *inode) exclusiveAttr() (cfs.Attr, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.lease != leaseHeld || n.c.cache.OutcomeUnknown(n.ino) {
+	if !n.rightsLocked().Has(coherence.OwnAttrs) {
 		return cfs.Attr{}, false
 	}
 	return n.overlayLocked(), true
@@ -140,18 +121,14 @@ func (n *inode) exclusiveAttr() (cfs.Attr, bool) {
 func (n *inode) startReturn() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.startReturnLocked()
+	n.actLocked(n.state.Return())
 }
 
-func (n *inode) startReturnLocked() {
-	if n.lease != leaseHeld {
-		return
-	}
-	n.lease, n.returnSeq = leaseReturning, n.seq
-	n.noXattrs.Store(false)
-	n.c.exclusive.returning.Add(1)
-	n.startCommitLocked()
-	n.kickLocked()
+// awaitReturn waits until the exclusive lease has ended.
+func (n *inode) awaitReturn(ctx context.Context) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.waitLocked(ctx, func() bool { return !n.state.State().HasLease() })
 }
 
 // returnLease returns the exclusive lease of an inode, and waits for the commit.
@@ -165,66 +142,34 @@ func (c *Client) returnLease(ctx context.Context, i cfs.Ino) error {
 		return err
 	}
 	n.startReturn()
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.waitLocked(ctx, func() bool { return n.lease == leaseNone })
+	return n.awaitReturn(ctx)
 }
 
 // leaseOutstanding reports whether the exclusive lease is held or is being returned.
-func (n *inode) leaseOutstanding() bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.lease != leaseNone
-}
+func (n *inode) leaseOutstanding() bool { return n.currentState().HasLease() }
 
 func (n *inode) isDirectory() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.isDir
+	return n.state.Lease().Dir
 }
 
 // touch postpones the return of an idle lease.
 func (n *inode) touch() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.lease == leaseHeld {
-		n.lastUsed = time.Now()
-	}
+	n.state.Use(time.Now())
 }
 
-// age starts the commit of an inode's old changes, or the return of its idle lease.
+// age starts the commit of an inode's old changes, or the return of its idle leases.
 func (e *exclusiveLeases) age(n *inode, now time.Time) {
-	open := e.inodes.isOpen(n)
 	n.mu.Lock()
-	old := now.Add(-commitAfter)
-	n.ranges.returnIdleLocked(old)
-	goes := func(by time.Time) bool { return n.lease == leaseHeld && !open && n.idleLocked(by) }
-	leave := n.freezeLocked(goes(now.Add(e.frontEnd.maxTTL())), now) && goes(now)
-	if !leave { // the return commits everything
-		n.sealLocked(func(k *chunk) bool { return k.born.Before(old) })
-		if n.pendingAttrs.mask != 0 && n.pendingSince.Before(old) {
-			n.commitAttrsLocked()
-		}
+	defer n.mu.Unlock()
+	u := coherence.Usage{Busy: n.isOpen() || n.isDirtyLocked() || n.queued.ops > 0, Written: n.writers > 0, FrontEndTTL: e.frontEnd.maxTTL()}
+	if n.actLocked(n.state.Tick(now, u)).Has(coherence.CommitOld) {
+		old := now.Add(-coherence.MaxDirtyAge)
+		n.writeBackLocked(func(k *chunk) bool { return k.born.Before(old) }, n.dirty.pendingSince.Before(old))
 	}
-	n.mu.Unlock()
-	if leave {
-		n.startReturn()
-	}
-}
-
-// idleLocked reports whether the lease is due for return by a time, because it is unused or a
-// commit is due.
-func (n *inode) idleLocked(by time.Time) bool {
-	old := by.Add(-commitAfter)
-	late := n.pendingAttrs.mask != 0 && n.pendingSince.Before(old)
-	for _, k := range n.chunks {
-		late = late || k.born.Before(old)
-	}
-	idle := idleFileLease
-	if n.isDir {
-		idle = idleDirLease
-	}
-	return late || n.lastUsed.Before(by.Add(-idle))
 }
 
 func (e *exclusiveLeases) countHeld() {
@@ -251,12 +196,9 @@ func (e *exclusiveLeases) returnOldest() {
 	}
 	var all []candidate
 	for _, n := range e.inodes.all() {
-		if e.inodes.isOpen(n) {
-			continue
-		}
 		n.mu.Lock()
-		if n.lease == leaseHeld {
-			all = append(all, candidate{n, n.lastUsed})
+		if n.state.State().IsExclusive() && !n.isOpen() {
+			all = append(all, candidate{n, n.state.LastUsed()})
 		}
 		n.mu.Unlock()
 	}
@@ -265,7 +207,7 @@ func (e *exclusiveLeases) returnOldest() {
 	lead := e.frontEnd.maxTTL()
 	for _, k := range oldest {
 		k.n.mu.Lock()
-		k.n.freeze.recalled = lead > 0 // even if it is used again
+		k.n.state.Recall() // The front end is not invalidated: its TTLs run out.
 		k.n.mu.Unlock()
 	}
 	e.wg.Go(func() {
@@ -299,14 +241,14 @@ func (e *exclusiveLeases) mayHold(mode uint32) bool {
 }
 
 // newInode returns the exclusively leased entry for a create that is about to be queued.
-func (e *exclusiveLeases) newInode(i cfs.Ino, s *session.Session, isDir bool) *inode {
+func (e *exclusiveLeases) newInode(i cfs.Ino, l coherence.Lease) *inode {
 	m, unlock := e.inodes.lock(i)
 	defer unlock()
 	n := e.inodes.getLocked(m, i)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.lease, n.leaseSession, n.isDir, n.lastUsed = leaseHeld, s, isDir, time.Now()
-	n.queued.noDefaultACL = isDir
+	n.state.Grant(l, time.Now())
+	n.queued.noDefaultACL = l.Dir
 	n.noXattrs.Store(true)
 	n.extents = extentCache{version: n.extents.version, valid: true, hi: math.MaxUint64}
 	e.countHeld()
@@ -315,45 +257,11 @@ func (e *exclusiveLeases) newInode(i cfs.Ino, s *session.Session, isDir bool) *i
 
 // freezeForRecall stops granting TTLs for an inode, and invalidates it in the front end.
 func (e *exclusiveLeases) freezeForRecall(i cfs.Ino) {
-	dir := false
+	a := coherence.InvalidateInode
 	if n := e.inodes.find(i); n != nil {
 		n.mu.Lock()
-		n.freeze.recalled, dir = true, n.isDir
+		a = n.state.Recall()
 		n.mu.Unlock()
 	}
-	e.frontEnd.invalidate(func(o Observer) {
-		if dir {
-			o.ForgetNames(i)
-		}
-		o.ForgetInode(i)
-	})
-}
-
-// ttlFreeze stops the front end from getting new TTLs before an exclusive lease is returned, either
-// because of a recall or since it became nearly idle.
-type ttlFreeze struct {
-	recalled bool
-	since    time.Time
-}
-
-func (n *inode) isFrozen() bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.lease == leaseHeld && (n.freeze.recalled || !n.freeze.since.IsZero())
-}
-
-// freezeLocked freezes the TTLs if the lease is to be returned soon, and reports whether all have
-// run out.
-func (n *inode) freezeLocked(soon bool, now time.Time) bool {
-	switch {
-	case n.c.frontEnd.maxTTL() == 0:
-		return true
-	case !soon:
-		n.freeze.since = time.Time{}
-		return false
-	case n.freeze.since.IsZero():
-		n.freeze.since = now
-		return false
-	}
-	return now.Sub(n.freeze.since) >= keepMost
+	e.frontEnd.invalidateFor(i, a)
 }

@@ -348,17 +348,11 @@ func testStaleCreateReplyGrantsNoLease(t *testing.T) {
 	}
 }
 
-func TestRetriedMtimeDoesNotUndoWrite(t *testing.T) { inBubble(t, testRetriedMtimeDoesNotUndoWrite) }
-
-func testRetriedMtimeDoesNotUndoWrite(t *testing.T) {
-	cl := newCluster(t, oneDevice)
-	c := cl.mount(t, exclusiveLeases)
-	f := create(t, c, "f")
+func TestRetriedMtimeDoesNotUndoWrite(t *testing.T) {
 	for _, written := range []int64{12, 13} {
-		pending := client.RequeueAttrs(f, cfs.SetMtime|cfs.SetMode|cfs.SetCtime, cfs.Attr{MtimeNS: 12, Mode: 0o600, CtimeNS: 20}, written)
+		pending := client.RequeueAttrs(cfs.SetMtime|cfs.SetMode|cfs.SetCtime, cfs.Attr{MtimeNS: 12, Mode: 0o600, CtimeNS: 20}, written)
 		if kept := pending&cfs.SetMtime != 0; kept != (written == 12) || pending&cfs.SetMode == 0 {
 			t.Errorf("written at %d: the pending mask is %#x", written, pending)
 		}
 	}
-	must(t, f.Close(t.Context()))
 }

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/coherence"
+	"github.com/claudefs/claudefs/client/internal/commitqueue"
 	"github.com/claudefs/claudefs/client/internal/locks"
 	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/client/internal/restripe"
@@ -18,20 +20,20 @@ import (
 
 // Limits and intervals.
 const (
-	CommitAfter       = commitAfter
-	CommitClosedAfter = commitClosedAfter
-	DirPage           = dirPage
-	FloorAfter        = session.FloorAfter
-	HeartbeatEvery    = session.HeartbeatEvery
-	IdleLeaseTime     = idleFileLease
-	MaxFrontEndTTL    = keepMost
-	MaxLockWaits      = locks.MaxWaits
-	MaxOutstanding    = session.MaxOutstanding
-	MaxStride         = maxStride
-	MaxWindowRows     = restripe.MaxWindowRows
-	MinStatWindow     = minStatWindow
-	RemovalWait       = removalWait
-	RestripePage      = restripe.PageWindows
+	CommitAfter    = coherence.MaxDirtyAge
+	QueueDelay     = queueDelay
+	DirPage        = dirPage
+	FloorAfter     = session.FloorAfter
+	HeartbeatEvery = session.HeartbeatEvery
+	IdleLeaseTime  = coherence.IdleFile
+	MaxFrontEndTTL = keepMost
+	MaxLockWaits   = locks.MaxWaits
+	MaxOutstanding = session.MaxOutstanding
+	MaxStride      = maxStride
+	MaxWindowRows  = restripe.MaxWindowRows
+	MinStatWindow  = minStatWindow
+	OvertakeAfter  = commitqueue.OvertakeAfter
+	RestripePage   = restripe.PageWindows
 )
 
 // The session.
@@ -77,7 +79,7 @@ func OpensPerListing(c *Client) int { return int(c.openAhead.withListing()) }
 
 func TrackedInodes(c *Client) int                  { return len(c.inodes.all()) }
 func OpenInodes(c *Client) int                     { return int(c.openCount()) }
-func InodesWithErrors(c *Client) int               { return int(c.inodes.mourned.Load()) }
+func InodesWithErrors(c *Client) int               { return int(c.inodes.retained.Load()) }
 func PendingRemovals(c *Client) int                { return len(c.removals.set) }
 func AwaitReleases(ctx context.Context, c *Client) { c.holds.wait(ctx) }
 func EvictExtents(f *File)                         { f.n.dropExtents() }
@@ -92,10 +94,14 @@ func ChargeQuota(ctx context.Context, c *Client, i cfs.Ino) error {
 // Write-back.
 
 func Stripeio(c *Client) *stripeio.Client      { return c.stripes }
-func SetCloseDelay(c *Client, d time.Duration) { c.closed.delay = d }
-func IsCloseOrderStuck(c *Client) bool         { return c.closed.order.isStuck() }
-func StartWriteBack(c *Client, i cfs.Ino)      { c.inodes.find(i).sealAll() }
-func WriteBackErrors(f *File) int              { return int(f.n.failed()) }
+func SetQueueDelay(c *Client, d time.Duration) { c.queueDelay.Store(int64(d)) }
+func StartWriteBack(c *Client, i cfs.Ino)      { c.sealTogether([]*inode{c.inodes.find(i)}) }
+
+func WriteBackErrors(f *File) int {
+	f.n.mu.Lock()
+	defer f.n.mu.Unlock()
+	return int(f.n.errs.count)
+}
 
 // WriteBack commits a file, and leaves a write-back error unreported.
 func WriteBack(ctx context.Context, f *File) error { return f.n.flush(ctx) }
@@ -104,8 +110,8 @@ func WriteBack(ctx context.Context, f *File) error { return f.n.flush(ctx) }
 func WriteBackFirstChunk(ctx context.Context, f *File) error {
 	f.n.mu.Lock()
 	defer f.n.mu.Unlock()
-	f.n.sealLocked(func(k *chunk) bool { return k.off == 0 })
-	return f.n.waitLocked(ctx, func() bool { return len(f.n.chunks) == 1 })
+	f.n.writeBackLocked(func(k *chunk) bool { return k.off == 0 }, false)
+	return f.n.waitLocked(ctx, func() bool { return len(f.n.dirty.chunks) == 1 })
 }
 
 // RunTimers does the periodic write-back and return of idle leases as if the time were now.
@@ -115,21 +121,15 @@ func RunTimers(c *Client, now time.Time) {
 	}
 }
 
-// CommitInBackground commits an operation on a file as the timer does.
-func CommitInBackground(f *File, op cfs.Op) error {
-	_, err := f.c.carry(f.n, &work{sess: f.c.sessions.Current(), lazy: true, ops: []cfs.Op{op}})
-	return err
-}
-
 func IsDirty(f *File) bool {
 	f.n.mu.Lock()
 	defer f.n.mu.Unlock()
-	return f.n.dirtyLocked()
+	return f.n.isDirtyLocked()
 }
 
 // AwaitBuffering waits until writes to f may stay in memory. A new session has no leases at first.
 func AwaitBuffering(ctx context.Context, f *File) {
-	for alone := false; !alone; alone, _ = f.n.isAlone() {
+	for f.n.register(ctx); !f.n.has(coherence.BufferWrites); {
 		f.n.register(ctx)
 	}
 }
@@ -157,14 +157,10 @@ func AddBufferedBytes(c *Client, n int64) {
 
 // RequeueAttrs returns the attributes that are pending after a commit of sent has failed, if the
 // file was last written at writtenNS.
-func RequeueAttrs(f *File, mask cfs.SetMask, sent cfs.Attr, writtenNS int64) cfs.SetMask {
-	n := f.n
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.sentAttrs, n.mtimeNS = attrDelta{mask: mask, attr: sent}, writtenNS
-	n.requeueAttrsLocked()
-	mask, n.sentAttrs, n.pendingAttrs = n.pendingAttrs.mask, attrDelta{}, attrDelta{}
-	return mask
+func RequeueAttrs(mask cfs.SetMask, sent cfs.Attr, writtenNS int64) cfs.SetMask {
+	d := dirtyData{sent: attrDelta{mask: mask, attr: sent}, mtimeNS: writtenNS}
+	d.requeueAttrs()
+	return d.pending.mask
 }
 
 // Exclusive leases.
@@ -184,7 +180,7 @@ func LateCreateReply(c *Client) func(a *cfs.Attr, isNew bool) {
 
 // The write-behind queue.
 
-func HasInodeNumbers(c *Client) bool { return c.queue.peekIno(c.sessions.Current()) != 0 }
+func HasInodeNumbers(c *Client) bool { return c.writeBehind.inos.peek(c.sessions.Current()) != 0 }
 
 // OverflowLostNames fills the record of directories whose queued changes were lost.
 func OverflowLostNames(c *Client) {

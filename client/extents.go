@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"math"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/metacache"
 )
 
@@ -48,13 +50,10 @@ func (n *inode) knownExtents(off uint64) (x extentCache, ok bool) {
 	doubtful := n.c.cache.OutcomeUnknown(n.ino)
 	n.mu.Lock()
 	x = n.extents
-	until := st.ReadUntil
-	if n.lease == leaseHeld {
-		until = st.ExclusiveUntil
-	}
-	x.valid = x.valid && !doubtful && (n.lease == leaseHeld || x.leaseGen == st.LeaseGen && x.leaseGen != 0)
+	owned := n.rightsLocked().Has(coherence.OwnContent)
 	n.mu.Unlock()
-	current := n.c.leases.Now() < until
+	x.valid = x.valid && !doubtful && (owned || x.leaseGen == st.LeaseGen && x.leaseGen != 0)
+	current := owned || n.c.leases.Now() < st.ReadUntil
 	if current && !x.covers(off) && !doubtful {
 		if earlier, ok := n.c.extentRuns.find(n, &x, off); ok {
 			x = earlier
@@ -68,7 +67,7 @@ func (n *inode) knownExtents(off uint64) (x extentCache, ok bool) {
 // AtHand reports that a file of 1 to size bytes, which is open here once, can be read whole without asking anybody.
 func (c *Client) AtHand(i cfs.Ino, size uint64) bool {
 	n := c.inodes.find(i)
-	if n == nil || !c.inodes.isOpenOnce(n) {
+	if n == nil || n.refs.Load() != 1 {
 		return false
 	}
 	x, ok := n.knownExtents(0)
@@ -98,7 +97,9 @@ func (n *inode) loadExtents(ctx context.Context, off uint64, open bool, next ...
 	n.noteVolume(volumeSeen{a.Attr.Volume, volumes})
 	if open {
 		n.registered.Store(true)
-		n.noteShared(a.Shared, asked.If(write))
+		n.mu.Lock()
+		n.state.Opened(a.Shared, asked.If(write), time.Now())
+		n.mu.Unlock()
 		if off == 0 && !a.More && !a.Shared {
 			n.c.cache.PutOpen(n.ino, metacache.Open{Gen: a.Attr.Gen, Grant: g})
 		}
@@ -162,9 +163,17 @@ func (n *inode) install(a *cfs.Answer, g metacache.Grant, off, version uint64) e
 			n.c.extentRuns.add(n, old)
 		}
 		n.extents = x
-		if n.writers > 0 && len(n.chunks) == 0 {
+		if n.writers > 0 && len(n.dirty.chunks) == 0 {
 			n.resetAllocationLocked() // any later change of attributes drops the extents
 		}
 	}
 	return x
+}
+
+// inlineOf returns the size of the inline data in rows.
+func inlineOf(rows []cfs.Extent) (n uint64) {
+	for i := range rows {
+		n += uint64(len(rows[i].Inline))
+	}
+	return n
 }

@@ -33,8 +33,8 @@ func (f *File) origin(ctx context.Context) Origin {
 
 // fencedLocked returns an error if a write from o must not be made in session s.
 func (n *inode) fencedLocked(o Origin, s *session.Session) error {
-	switch {
-	case o.Opened.Before(n.locksLostAt):
+	switch _, lostAt := n.state.LocksLost(); {
+	case o.Opened.Before(lostAt):
 		return cfs.Errorf("write", cfs.NoSession, "the file's locks were lost with the session: close and reopen it")
 	case o.Deferred && o.Opened.Before(s.ReplacedAt):
 		return cfs.Errorf("write back", cfs.NoSession, "the session expired while the file was open: close and reopen it")
@@ -71,9 +71,8 @@ func (c *Client) locksLost(s *session.Session) {
 			continue
 		}
 		n.mu.Lock()
-		if n.locksLostIn < s.ID {
-			n.locksLostIn, n.locksLostAt = s.ID, time.Now()
-			n.noteLocked(cfs.Errorf("lock", cfs.NoSession, "locks were lost with session %d", s.ID))
+		if n.state.LoseLocks(s.ID, time.Now()) {
+			n.errs.record(cfs.Errorf("lock", cfs.NoSession, "locks were lost with session %d", s.ID))
 		}
 		n.mu.Unlock()
 	}

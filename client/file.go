@@ -20,10 +20,9 @@ type File struct {
 	flags  int // O_* of open(2)
 	opened time.Time
 	closed atomic.Bool
-	// Counts of the inode's failures:
-	before uint64        // from before it was opened
-	told   atomic.Uint64 // when a write last returned one
-	synced uint64        // that Sync need not return; guarded by inode.mu
+	// Counts of the inode's write-back errors, guarded by inode.mu: when the handle was opened, when
+	// a write last reported one, and when Sync did.
+	before, reported, synced uint64
 
 	accessNoted atomic.Bool // something was read
 	streams     stripeio.Streams
@@ -35,11 +34,11 @@ type File struct {
 
 // handle makes a handle of an inode that is referenced for it.
 func (c *Client) handle(n *inode, flags int) *File {
-	f := &File{c: c, n: n, flags: flags, opened: time.Now(), before: n.failed(), synced: n.toldUpTo()}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	f := &File{c: c, n: n, flags: flags, opened: time.Now(), before: n.errs.count, synced: n.errs.sample()}
 	if f.writes() {
-		n.mu.Lock()
 		n.writers++
-		n.mu.Unlock()
 	}
 	return f
 }
@@ -119,7 +118,7 @@ func (f *File) Attr(ctx context.Context) (cfs.Attr, error) { return f.c.GetAttr(
 // handle has told of is returned at the first Sync of a later one.
 func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 	from := f.origin(ctx)
-	if err := f.failure(ctx); err != nil {
+	if err := f.checkError(ctx, true); err != nil {
 		f.n.salvageRefused(from, p, off, err)
 		return 0, err
 	}
@@ -140,14 +139,14 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 	switch {
 	case err != nil:
 		f.n.salvageRefused(from, p, off, err)
-		if at.tentative && n > 0 && f.n.commit(ctx) != nil {
+		if at.tentative && n > 0 && f.n.sync(ctx) != nil {
 			n = 0 // The bytes of a short write must be visible.
 		}
 	case f.flags&(unix.O_SYNC|unix.O_DSYNC) != 0:
 		err = f.Sync(ctx)
-	case at.tentative || !at.ranged && !f.n.mayKeep(ctx):
-		if err = f.n.commit(ctx); err == nil {
-			err = f.failure(ctx)
+	case at.tentative || !at.ranged && !f.n.mayBuffer(ctx):
+		if err = f.n.sync(ctx); err == nil {
+			err = f.checkError(ctx, true)
 		}
 	}
 	return n, err
@@ -158,45 +157,41 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 // having told of it: the kernel flushes for every descriptor of the handle that is closed, also
 // for those that a child process drops when it execs, and nobody sees that answer.
 func (f *File) Flush(ctx context.Context) error {
-	if err := f.n.closing(ctx); err != nil {
+	if err := f.n.closeData(ctx); err != nil {
 		return err
 	}
-	err := f.secret()
-	if err != nil {
-		f.n.tell(ctx)
-	}
-	return err
+	return f.checkError(ctx, false)
 }
 
 // Unheard is the key of a context whose value is true where nobody hears of an error: a process that exits, a task in the background.
 type Unheard struct{}
 
-// tell takes note that the inode's last failure is returned to ctx's caller, and is how many there have been.
-func (n *inode) tell(ctx context.Context) uint64 {
-	heard := ctx.Value(Unheard{}) != true
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.told = n.told || heard
-	return n.failures
-}
-
-// failure is the failure of a put or commit since the handle was opened, if it has not told of it. It has then.
-func (f *File) failure(ctx context.Context) error {
-	err := f.secret()
-	if err != nil {
-		f.told.Store(f.n.tell(ctx))
-	}
-	return err
-}
-
-// secret is failure, and is no telling.
-func (f *File) secret() error {
+// checkError returns the write-back error since the handle was opened, unless it has reported that.
+// If consume is set, the handle's next write or Flush does not return the error again.
+func (f *File) checkError(ctx context.Context, consume bool) error {
 	f.n.mu.Lock()
 	defer f.n.mu.Unlock()
-	if max(f.before, f.told.Load(), f.synced) == f.n.failures {
+	e := &f.n.errs
+	if !f.hasErrorLocked() {
 		return nil
 	}
-	return f.n.err
+	if e.reported = e.reported || ctx.Value(Unheard{}) != true; consume {
+		f.reported = e.count
+	}
+	return e.err
+}
+
+func (f *File) hasErrorLocked() bool { return max(f.before, f.reported, f.synced) != f.n.errs.count }
+
+// unreportedError returns the write-back error since the handle was opened, if no handle has
+// reported it. The error stays pending.
+func (f *File) unreportedError() error {
+	f.n.mu.Lock()
+	defer f.n.mu.Unlock()
+	if f.n.errs.reported || !f.hasErrorLocked() {
+		return nil
+	}
+	return f.n.errs.err
 }
 
 // WritesLost is why writes to a file that has been open since a time were given up since then, whoever has been told.
@@ -208,29 +203,7 @@ func (c *Client) WritesLost(i cfs.Ino, since time.Time) error {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.lost.since(since)
-}
-
-// closing commits the inode for a close. Under an exclusive lease it does not wait: the commit starts
-// within commitClosedAfter, or at once if the file was truncated and has no other copy of its data.
-func (n *inode) closing(ctx context.Context) error {
-	if n.c.leases.Failing() || n.c.confined() && n.grantRefuses() { // A later commit may fail unseen.
-		return n.commit(ctx)
-	}
-	deferred := n.mayDefer() && !n.c.closed.eager()
-	n.mu.Lock()
-	cut := n.cut
-	if n.cut = false; deferred {
-		n.commitSoonLocked()
-	}
-	n.mu.Unlock()
-	if !deferred {
-		return n.flush(ctx)
-	}
-	if cut {
-		n.sealAll()
-	}
-	return nil
+	return n.errs.lost.since(since)
 }
 
 // Sync returns when all that has been written to the inode survives the loss of
@@ -238,18 +211,12 @@ func (n *inode) closing(ctx context.Context) error {
 // It fails if anything was lost since the handle's last Sync, though another call has said so: as on Linux,
 // nothing but its own fsync uses up what a handle that was open then has to tell there.
 func (f *File) Sync(ctx context.Context) error {
-	if err := f.n.commit(ctx); err != nil {
+	if err := f.n.sync(ctx); err != nil {
 		return err
 	}
-	return f.n.failedSince(&f.synced)
-}
-
-// commit is flush, and waits for the inode's name too, which nothing else does where nothing was written.
-func (n *inode) commit(ctx context.Context) error {
-	if err := n.flush(ctx); err != nil {
-		return err
-	}
-	return n.c.queue.await(ctx, false, n.ino)
+	f.n.mu.Lock()
+	defer f.n.mu.Unlock()
+	return f.n.errs.take(&f.synced)
 }
 
 // Commit is Sync of an inode for who cannot tell anybody of a failure: who opens it next does.
@@ -258,10 +225,10 @@ func (c *Client) Commit(ctx context.Context, i cfs.Ino) error {
 	if n == nil {
 		return nil
 	}
-	if err := n.commit(ctx); err != nil {
+	if err := n.sync(ctx); err != nil {
 		return err
 	}
-	return n.secret()
+	return n.peekError()
 }
 
 // Close flushes as Flush does, unless the handle is for reading only, and ends the handle. The last handle of an inode that has lost

@@ -12,7 +12,6 @@ import (
 // checks that the leases have not expired.
 type localView struct {
 	*core
-	queue    *namespaceQueue
 	accesses accesses
 }
 
@@ -26,7 +25,7 @@ func (v *localView) name(dir cfs.Ino, name string) (cfs.Ino, bool) {
 func (v *localView) nameUntil(dir cfs.Ino, name string) (i cfs.Ino, until int64) {
 	st := v.leases.State()
 	exclusive := v.inodes.holdsLease(dir)
-	if !exclusive && v.queue.affects(dir) {
+	if !exclusive && v.queue.Affects(dir) {
 		return 0, 0 // the lease is being returned; a query waits for the queue
 	}
 	if i, ok, changing := v.cache.Name(dir, name, st.LeaseGen); ok && !exclusive {
@@ -65,7 +64,7 @@ func (v *localView) attrUntil(i cfs.Ino) (a cfs.Attr, leaseGen uint64, until int
 		}
 	}
 	a, ok := v.cache.Attr(i, st.LeaseGen)
-	if !ok || v.queue.affects(i) {
+	if !ok || v.queue.Affects(i) {
 		return cfs.Attr{}, 0, 0
 	}
 	if n != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/locks"
 )
 
@@ -30,7 +31,7 @@ func newLockTable(c *Client, saved []locks.Saved) *locks.Table {
 //
 // Locks in a snapshot are always granted, because they have no change to exclude.
 func (c *Client) SetLock(ctx context.Context, i cfs.Ino, l cfs.Lock, wait bool) error {
-	if i.IsSnapshot() {
+	if c.inodes.has(i, coherence.LocalLocks) {
 		return nil
 	}
 	return c.locks.Set(ctx, i, l, wait)
@@ -45,7 +46,7 @@ func (c *Client) ReleaseOwner(ctx context.Context, i cfs.Ino, kind cfs.LockKind,
 // GetLock returns a lock that conflicts with l, or one of type LockNone. The PID is set only for a
 // lock of this client.
 func (c *Client) GetLock(ctx context.Context, i cfs.Ino, l cfs.Lock) (cfs.Lock, error) {
-	if i.IsSnapshot() {
+	if c.inodes.has(i, coherence.LocalLocks) {
 		return cfs.Lock{}, nil
 	}
 	return c.locks.Get(ctx, i, l)
@@ -65,7 +66,7 @@ func (c *Client) ReclaimLock(ctx context.Context, i cfs.Ino, l cfs.Lock) error {
 	if l.Kind != cfs.LockPosix || l.Type == cfs.LockNone {
 		return cfs.Errorf(op, cfs.Invalid, "only a byte-range lock can be reclaimed")
 	}
-	if i.IsSnapshot() {
+	if c.inodes.has(i, coherence.LocalLocks) {
 		return nil
 	}
 	return c.locks.Reclaim(ctx, i, l)

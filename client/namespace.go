@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -107,7 +108,7 @@ func (c *Client) SetAttr(ctx context.Context, cred cfs.Cred, i cfs.Ino, mask cfs
 		c.local.accesses.forget(i)
 	}
 	n := c.inodes.find(i)
-	if mask&cfs.SetSize != 0 && (n == nil || !n.leaseOutstanding() && !c.inodes.isOpen(n)) {
+	if mask&cfs.SetSize != 0 && (n == nil || !n.leaseOutstanding() && !n.isOpen()) {
 		// Other clients may have buffered earlier writes. An open makes them commit.
 		f, err := c.Open(ctx, i, unix.O_WRONLY)
 		if err != nil {
@@ -146,7 +147,7 @@ func (c *Client) SetAttr(ctx context.Context, cred cfs.Cred, i cfs.Ino, mask cfs
 func (n *inode) resized() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.cut = true
+	n.dirty.truncated = true
 	n.dropExtentsLocked()
 }
 
@@ -208,15 +209,16 @@ func (c *Client) Link(ctx context.Context, cred cfs.Cred, i, dir cfs.Ino, name s
 		defer func() { c.release(n) }()
 	}
 	nameless := retained && n.orphan.Load()
-	// Buffered attributes are older than the link, and a first link is checked against quotas and
-	// replicated with the data.
-	if n != nil && n.hasPendingAttrs() || nameless && (c.hasQuotas() || c.maps.Current().Settings.Replicated) {
+	// Buffered attributes are older than the link, and a first link publishes the data.
+	if n != nil && (n.hasPendingAttrs() || nameless) {
 		if err := n.flush(ctx); err != nil {
 			return cfs.Attr{}, err
 		}
 	}
-	if err := c.closed.order.commit(ctx); err != nil {
-		return cfs.Attr{}, err
+	if n != nil {
+		if err := n.takeLoss(); err != nil {
+			return cfs.Attr{}, err
+		}
 	}
 	a, err := c.entryOp(ctx, cred, cfs.Op{Kind: cfs.OpLink, Ino: i, Dir: dir, Name: name})
 	if err == nil && nameless {
@@ -300,7 +302,6 @@ func (c *Client) doNaming(ctx context.Context, cred cfs.Cred, op cfs.Op, then ..
 // Unlink removes a name that is not a directory. An inode that this client has
 // open stays until it is closed.
 func (c *Client) Unlink(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) error {
-	c.commitBeforeUnlink(ctx, dir, name)
 	if ok, err := c.writeBehind.remove(ctx, cred, cfs.OpUnlink, dir, name); ok || err != nil {
 		return err
 	}
@@ -335,16 +336,17 @@ func (c *Client) RenameIf(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name 
 }
 
 func (c *Client) rename(ctx context.Context, cred cfs.Cred, op cfs.Op) error {
-	if err := c.flushBeforeReplace(ctx, &op); err != nil {
-		return err
-	}
-	if err := c.closed.order.commit(ctx); err != nil {
+	n, err := c.prepareRename(ctx, &op)
+	if err != nil {
 		return err
 	}
 	if ok, err := c.writeBehind.rename(ctx, cred, op); ok || err != nil {
 		return err
 	}
-	return c.renameNow(ctx, cred, op)
+	if err = c.renameNow(ctx, cred, op); err != nil && n != nil {
+		return cmp.Or(n.takeLoss(), err)
+	}
+	return err
 }
 
 // doHolding runs an operation that may remove the last link of the inode that dir's name resolves to.

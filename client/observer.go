@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/coherence"
 )
 
 const (
@@ -77,6 +78,18 @@ func (f *frontEnd) invalidate(forget func(Observer)) {
 	}
 }
 
+// invalidateFor takes the steps of an action that invalidate an inode.
+func (f *frontEnd) invalidateFor(i cfs.Ino, a coherence.Action) {
+	if a.Has(coherence.InvalidateInode) {
+		f.invalidate(func(o Observer) {
+			if a.Has(coherence.InvalidateNames) {
+				o.ForgetNames(i)
+			}
+			o.ForgetInode(i)
+		})
+	}
+}
+
 // start calls forget in the background, and returns a channel that is closed when it has
 // returned. It returns nil if there is no observer.
 func (f *frontEnd) start(forget func(Observer)) chan struct{} {
@@ -118,7 +131,7 @@ func (c *Client) LeasedAttr(i cfs.Ino) (cfs.Attr, Lease) {
 		return cfs.Attr{}, Lease{}
 	}
 	l := Lease{TTL: c.keeping(until), Mark: mark ^ leaseGen<<40}
-	if n := c.inodes.find(i); n != nil && n.isFrozen() {
+	if !c.inodes.has(i, coherence.GrantTTL) {
 		l.TTL = 0
 	}
 	return a, l
@@ -128,7 +141,7 @@ func (c *Client) LeasedAttr(i cfs.Ino) (cfs.Attr, Lease) {
 func (c *Client) LeasedName(dir cfs.Ino, name string) (cfs.Ino, time.Duration) {
 	i, until := c.local.nameUntil(dir, name)
 	// The kernel cannot invalidate entries while one of its changes waits for another client's.
-	if n := c.inodes.find(dir); n != nil && n.isFrozen() || c.writeBehind.policy.isShared(dir, c.leases.Now()) {
+	if !c.inodes.has(dir, coherence.GrantTTL) || c.writeBehind.policy.isShared(dir, c.leases.Now()) {
 		return i, 0
 	}
 	return i, c.keeping(until)

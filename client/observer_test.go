@@ -168,6 +168,7 @@ func testIdleLeaseStopsGrantingTTLs(t *testing.T) {
 	w := &watcher{}
 	c.Observe(w)
 	i := untar(t, c, cfs.RootIno, "f", []byte("hello"))
+	must(t, c.SyncAll(t.Context()))
 	if _, l := c.LeasedAttr(i); l.TTL <= 0 {
 		t.Fatalf("what is owned is not leased: %+v", l)
 	}

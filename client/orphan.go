@@ -3,15 +3,20 @@ package client
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 )
 
 // closed handles the last close. The caller holds the table's lock.
 func (n *inode) closed() {
-	n.touch()
-	if n.isGone() {
-		n.discard()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.state.Use(time.Now()); n.gone {
+		n.discardLocked()
+	} else if n.returning.atLastClose {
+		n.returning.atLastClose = false
+		n.c.wg.Go(func() { n.c.returnContested([]*inode{n}) })
 	}
 }
 
@@ -27,7 +32,7 @@ func (n *inode) checkDeleted(ctx context.Context) {
 	if n.c.confined() && (n.c.maps.Refresh(ctx) != nil || n.grantRefuses()) {
 		return
 	}
-	if _, err := n.c.ask(ctx, &cfs.Query{Kind: cfs.QueryGetAttr, Ino: n.ino}); errors.Is(err, cfs.Stale) {
+	if _, err := n.c.query(ctx, &cfs.Query{Kind: cfs.QueryGetAttr, Ino: n.ino}); errors.Is(err, cfs.Stale) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		n.gone = true
@@ -43,7 +48,9 @@ func (n *inode) unlinked(held bool) {
 }
 
 func (n *inode) unlinkedLocked(held bool) {
-	n.gone = true
+	if n.gone = true; !n.queued.storeFirst {
+		n.releaseClosesLocked(nil)
+	}
 	if held {
 		n.orphan.Store(true)
 		return
@@ -55,7 +62,7 @@ func (n *inode) unlinkedLocked(held bool) {
 func (n *inode) linked() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.gone, n.dropped = false, false
+	n.gone, n.errs.muted = false, false
 	n.orphan.Store(false)
 }
 
@@ -65,17 +72,27 @@ func (n *inode) discard() (dirty bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if !n.gone {
-		return n.dirtyLocked()
+		return n.isDirtyLocked()
 	}
 	n.discardLocked()
 	return false
 }
 
 func (n *inode) discardLocked() {
-	n.dropped = true
-	if n.lease != leaseNone {
-		n.dropLeaseLocked() // the lease ends with the inode
+	if n.queued.storeFirst {
+		return
 	}
-	n.dropPendingLocked()
-	n.leaveLocked(anyChunk, nil)
+	n.errs.muted = true
+	n.releaseLeaseLocked(n.state.Lease().Session) // The lease ends with the inode.
+	n.dirty.dropPending()
+	n.removeChunksLocked(anyChunk, nil)
+	n.movedLocked()
+}
+
+// stopStoringLocked ends queuedState.storeFirst.
+func (n *inode) stopStoringLocked() {
+	if n.queued.storeFirst {
+		n.queued.storeFirst = false
+		n.unlinkedLocked(n.isOpen() && n.orphan.Load())
+	}
 }

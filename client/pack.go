@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/internal/optrace"
 )
 
@@ -21,7 +22,7 @@ type packPart struct {
 // isPackableLocked reports whether a chunk should share a stripe. A nearly full cluster does not
 // pack, because deleting a packed file frees its space only after the others have been rewritten.
 func (n *inode) isPackableLocked(k *chunk) bool {
-	return k.state == chunkOpen && k.n > cfs.MaxInline && k.n <= cfs.MaxPacked && (n.shared || n.sizeLocked() <= cfs.MaxPacked) &&
+	return k.state == chunkOpen && k.n > cfs.MaxInline && k.n <= cfs.MaxPacked && (n.sizeLocked() <= cfs.MaxPacked || !n.rightsLocked().Has(coherence.CachePages)) &&
 		n.c.maps.Current().Level >= cfs.LevelSharing && !n.c.sessions.SpaceLow.Load()
 }
 
@@ -29,7 +30,7 @@ func anyChunk(*chunk) bool { return true }
 
 // takeLocked seals the packable chunks that match which. The caller must call start.
 func (p *packer) takeLocked(n *inode, which func(*chunk) bool) {
-	for _, k := range n.chunks {
+	for _, k := range n.dirty.chunks {
 		if which(k) && n.isPackableLocked(k) {
 			k.state = chunkSealed
 			volume, _ := n.volumeLocked(0)
@@ -86,12 +87,14 @@ func (c *Client) putPack(pack []packPart) {
 		}
 		return
 	}
-	for from, to := 0, 1; to <= len(pack); to++ { // An inode's chunks share a commit.
-		if to == len(pack) || pack[to].n != pack[from].n {
-			pack[from].n.finishPut(chunks[from:to], nil)
-			from = to
+	c.queue.Together(func() {
+		for from, to := 0, 1; to <= len(pack); to++ { // An inode's chunks share a commit.
+			if to == len(pack) || pack[to].n != pack[from].n {
+				pack[from].n.finishPut(chunks[from:to], nil)
+				from = to
+			}
 		}
-	}
+	})
 }
 
 // sealTogether starts to write back all dirty data of the inodes.
@@ -100,7 +103,7 @@ func (c *Client) sealTogether(inodes []*inode) {
 	for _, n := range inodes {
 		n.mu.Lock()
 		pack.takeLocked(n, anyChunk)
-		n.sealLocked(anyChunk)
+		n.writeBackLocked(anyChunk, true)
 		n.mu.Unlock()
 	}
 	pack.start(c)

@@ -16,7 +16,6 @@ import (
 // ingest creates files of 110 kB in a directory, one in each millisecond, and commits them.
 func ingest(t *testing.T, c *client.Client, dir cfs.Ino, files int) (inos []cfs.Ino) {
 	t.Helper()
-	client.SetCloseDelay(c, client.CommitClosedAfter)
 	for i := range files {
 		inos = append(inos, untar(t, c, dir, fmt.Sprint(i), sample(i)))
 		time.Sleep(time.Millisecond)
@@ -43,15 +42,16 @@ func TestSmallFilesArePackedAndRepacked(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		const files = 100
 		cl := newCluster(t, sixDevices).withoutHooks()
-		c, other := cl.mount(t, exclusiveLeases), cl.mount(t)
-		inos := ingest(t, c, cfs.RootIno, files)
+		c, dir := cl.mountWriteBehind(t)
+		other := cl.mount(t)
+		inos := ingest(t, c, dir, files)
 		if puts, bytes := counter(t, c, "shards_put"), counter(t, c, "bytes_put"); puts > files/2 || bytes > files*110_000*152/100 {
 			t.Errorf("%d puts of %d bytes for %d files", puts, bytes, files)
 		}
 		var kept []cfs.Ino
 		for i := range files {
-			if check(t, other, fmt.Sprint(i), sample(i)); i%3 == 0 { // More than half of each stripe stays.
-				must(t, c.Unlink(t.Context(), me, cfs.RootIno, fmt.Sprint(i)))
+			if checkIn(t, other, dir, fmt.Sprint(i), sample(i)); i%3 == 0 { // More than half of each stripe stays.
+				must(t, c.Unlink(t.Context(), me, dir, fmt.Sprint(i)))
 			} else {
 				kept = append(kept, inos[i])
 			}
@@ -65,7 +65,7 @@ func TestSmallFilesArePackedAndRepacked(t *testing.T) {
 			t.Errorf("%d files take %d bytes in %d stripes, after %d moves", len(kept), stored, len(stripes), moved)
 		}
 		for i := 1; i < files; i += 3 {
-			check(t, c, fmt.Sprint(i), sample(i))
+			checkIn(t, c, dir, fmt.Sprint(i), sample(i))
 		}
 	})
 }
@@ -73,9 +73,15 @@ func TestSmallFilesArePackedAndRepacked(t *testing.T) {
 func TestPacksDoNotMixVolumes(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		cl := newCluster(t, sixDevices)
-		dirs := []cfs.Ino{cfs.RootIno, cl.existing(t, "volume", cfs.ModeDir|0o777)}
+		dirs := []cfs.Ino{cl.existing(t, "plain", cfs.ModeDir|0o777), cl.existing(t, "volume", cfs.ModeDir|0o777)}
 		cl.call(wire.OpVolumes, wire.CommandToPB(&cfs.Command{Ops: []cfs.Op{{Kind: cfs.OpSetVolume, Ino: dirs[1], Exclusive: true}}}), &wirepb.Reply{})
 		c := cl.mount(t, writeBehind)
+		testkit.Eventually(t, "inode numbers", func() bool { return client.HasInodeNumbers(c) })
+		for i := range dirs { // The client leases the new directories.
+			a, err := c.Create(t.Context(), me, dirs[i], "d", cfs.ModeDir|0o755, 0, "", true)
+			must(t, err)
+			dirs[i] = a.Ino
+		}
 		var inos [2][]cfs.Ino
 		for i := range 8 {
 			inos[i%2] = append(inos[i%2], untar(t, c, dirs[i%2], fmt.Sprint(i), sample(i)))
@@ -91,16 +97,16 @@ func TestPackOutlastsFullDevices(t *testing.T) {
 	testkit.Slow(t)
 	inBubble(t, func(t *testing.T) {
 		cl := newCluster(t, sixDevices)
-		c := cl.mount(t, exclusiveLeases)
+		c, dir := cl.mountWriteBehind(t)
 		for i := range 3 {
-			untar(t, c, cfs.RootIno, fmt.Sprint(i), sample(i))
+			untar(t, c, dir, fmt.Sprint(i), sample(i))
 		}
 		cl.setFull(true)
 		wantKind(t, c.SyncAll(t.Context()), cfs.NoSpace)
-		must(t, c.Unlink(t.Context(), me, cfs.RootIno, "1"))
+		must(t, c.Unlink(t.Context(), me, dir, "1"))
 		cl.setFull(false)
 		other := cl.mount(t)
-		check(t, other, "0", sample(0))
-		check(t, other, "2", sample(2))
+		checkIn(t, other, dir, "0", sample(0))
+		checkIn(t, other, dir, "2", sample(2))
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -120,36 +121,33 @@ func (n *inode) deferAttrs(mask cfs.SetMask, a *cfs.Attr, allocate uint64) (cfs.
 		return cfs.Attr{}, false
 	}
 	defer n.order.Release(orderShared)
-	alive := n.c.leases.State().ExclusiveUntil
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.lease != leaseHeld || n.isDir || n.gone || mask&^deferrableAttrs != 0 || n.c.leases.Now() >= alive {
+	d := &n.dirty
+	if !n.rightsLocked().Has(coherence.BufferAttrs) || n.state.Lease().Dir || n.gone || mask&^deferrableAttrs != 0 {
 		return cfs.Attr{}, false
 	}
 	// A due delta waits for the writes before it, so extending it after each write would starve it.
-	if n.pendingDue && n.seq > n.pendingSeq || n.c.cache.OutcomeUnknown(n.ino) {
-		return cfs.Attr{}, false
-	}
-	if mask&cfs.SetSize != 0 && (a.Size < n.sizeLocked() || a.Size > cfs.MaxFileSize) {
+	if d.pendingDue && d.seq > d.pendingSeq || mask&cfs.SetSize != 0 && (a.Size < n.sizeLocked() || a.Size > cfs.MaxFileSize) {
 		return cfs.Attr{}, false
 	}
 	// An allocation must be committed before it spans too many extents for one command.
-	if allocate > 0 && (n.seq > 0 || n.attr.Blocks > 0) || n.pendingAttrs.allocated > 0 && n.seq > maxOpenChunks {
+	if allocate > 0 && (d.seq > 0 || n.attr.Blocks > 0) || d.pending.allocated > 0 && d.seq > maxOpenChunks {
 		return cfs.Attr{}, false
 	}
-	n.pendingAttrs.allocated = max(n.pendingAttrs.allocated, allocate)
+	d.pending.allocated = max(d.pending.allocated, allocate)
 	now := time.Now()
-	if n.pendingAttrs.mask == 0 {
-		n.pendingSince = now
+	if d.pending.mask == 0 {
+		d.pendingSince = now
 	}
-	n.pendingAttrs.add(mask, a, n.overlayLocked().Mode, now.UnixNano())
-	if n.pendingAttrs.mask&cfs.SetMtime != 0 && mask&(cfs.SetSize|cfs.SetMtime|cfs.SetMtimeNow) != 0 {
-		n.mtimeNS = n.pendingAttrs.attr.MtimeNS
+	d.pending.add(mask, a, n.overlayLocked().Mode, now.UnixNano())
+	if d.pending.mask&cfs.SetMtime != 0 && mask&(cfs.SetSize|cfs.SetMtime|cfs.SetMtimeNow) != 0 {
+		d.mtimeNS = d.pending.attr.MtimeNS
 	}
-	n.pendingSeq = n.seq
-	n.attrChanges++
-	if n.lastUsed = now; n.writers == 0 {
-		n.commitSoonLocked()
+	d.pendingSeq = d.seq
+	d.changes++
+	if n.state.Use(now); n.writers == 0 {
+		n.markClosedLocked()
 	}
 	return n.overlayLocked(), true
 }
@@ -158,30 +156,5 @@ func (n *inode) deferAttrs(mask cfs.SetMask, a *cfs.Attr, allocate uint64) (cfs.
 func (n *inode) hasPendingAttrs() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.pendingAttrs.mask|n.sentAttrs.mask != 0
-}
-
-// commitAttrsLocked starts the commit of the deferred changes, and of the writes before them.
-func (n *inode) commitAttrsLocked() {
-	if n.pendingAttrs.mask != 0 {
-		n.pendingDue = true
-		n.sealLocked(func(k *chunk) bool { return k.seq <= n.pendingSeq })
-		n.kickLocked()
-	}
-}
-
-// requeueAttrsLocked defers the changes of a failed commit again. A later write keeps its mtime.
-func (n *inode) requeueAttrsLocked() {
-	if n.sentAttrs.mask&cfs.SetMtime != 0 && n.mtimeNS != n.sentAttrs.attr.MtimeNS {
-		n.sentAttrs.mask &^= cfs.SetMtime
-	}
-	n.pendingAttrs = n.sentAttrs.followedBy(n.pendingAttrs)
-	n.commitAttrsLocked()
-}
-
-// dropPendingLocked discards the attribute changes that have not been sent.
-func (e *exclusiveState) dropPendingLocked() {
-	if e.pendingAttrs = (attrDelta{}); e.sentAttrs.mask == 0 {
-		e.attrChangesDone = e.attrChanges
-	}
+	return n.dirty.hasAttrs()
 }

@@ -38,24 +38,23 @@ func (wb *writeBehind) create(ctx context.Context, cred cfs.Cred, op cfs.Op) (a 
 	if wb.hasQuotas() && d.admit(ctx, d.ownersOf(&op), cfs.Room{Inodes: 1}, nil) != nil {
 		return a, false, nil // The leader decides.
 	}
-	if err := cmp.Or(wb.pace(ctx, 1), wb.queue.awaitCondition(ctx, wb.queue.mayCreateLocked)); err != nil {
+	if err := cmp.Or(wb.awaitTurn(ctx), wb.inos.wait(ctx)); err != nil {
 		return a, false, err
 	}
 	wb.mu.Lock()
 	defer wb.mu.Unlock()
 	s := wb.sessions.Current()
-	if op.Ino = wb.queue.peekIno(s); op.Ino == 0 {
+	if op.Ino = wb.inos.peek(s); op.Ino == 0 {
 		return a, false, nil
 	}
 	var n *inode
 	if t := op.Attr.Mode & cfs.ModeType; t != cfs.ModeSymlink {
-		n = wb.exclusive.newInode(op.Ino, s, t == cfs.ModeDir)
-		n.returnAtClose.Store(wb.policy.isShared(op.Dir, wb.leases.Now()))
+		n = wb.exclusive.newInode(op.Ino, wb.exclusive.describe(s, t == cfs.ModeDir, op.Dir))
 	}
 	a, ok = wb.queueCreate(d, n, s, cred, op)
 	if n != nil && !ok {
 		n.mu.Lock()
-		n.dropLeaseLocked()
+		n.releaseLeaseLocked(s.ID)
 		n.mu.Unlock()
 		wb.inodes.settle(n)
 	}
@@ -67,10 +66,9 @@ func (wb *writeBehind) create(ctx context.Context, cred cfs.Cred, op cfs.Op) (a 
 
 // queueCreate applies op to the directory d and the new inode n. The caller holds wb.mu.
 func (wb *writeBehind) queueCreate(d, n *inode, s *session.Session, cred cfs.Cred, op cfs.Op) (a cfs.Attr, ok bool) {
-	st := wb.leases.State()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.mayQueueLocked(s, st) {
+	if !d.mayQueueLocked(s) {
 		return a, false
 	}
 	dir := d.overlayLocked()
@@ -81,7 +79,7 @@ func (wb *writeBehind) queueCreate(d, n *inode, s *session.Session, cred cfs.Cre
 	op.Exclusive = true
 	a = createdAttr(&op, &dir, s.ID)
 	a.Volume, _ = d.volumeLocked(0)
-	p := &queuedOp{sess: s, cred: cred, op: op, effects: []effect{{ino: op.Dir, n: d, isDir: true}, {ino: op.Ino, n: n}}}
+	p := newQueuedOp(s, cred, op, effect{ino: op.Dir, n: d, isDir: true}, effect{ino: op.Ino, n: n})
 	if a.IsDir() {
 		p.effects[0].links = 1
 	}
@@ -102,7 +100,7 @@ func (wb *writeBehind) queueCreate(d, n *inode, s *session.Session, cred cfs.Cre
 		}
 		return a, false
 	}
-	wb.queue.useIno(op.Ino)
+	wb.inos.use(op.Ino)
 	d.entryChangedLocked(p.effects[0].links, op.AtNS)
 	return a, true
 }
@@ -124,7 +122,7 @@ func (wb *writeBehind) lacksDefaultACL(ctx context.Context, d *inode) bool {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.lease == leaseHeld && d.queued.aclSets == 0 {
+	if d.state.State().IsExclusive() && d.queued.aclSets == 0 {
 		d.queued.noDefaultACL = true
 	}
 	return d.queued.noDefaultACL

@@ -1,9 +1,12 @@
 package client
 
 import (
+	"context"
 	"slices"
+	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/client/internal/session"
 )
 
@@ -29,57 +32,74 @@ func (c *Client) fetchInos() inoRange {
 	return inoRange{}
 }
 
-// peekIno returns the next inode number of a session, or 0. It requests more if few are left.
-func (q *namespaceQueue) peekIno(s *session.Session) cfs.Ino {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	for len(q.inos) > 0 && (q.inos[0].sess != s || q.inos[0].first == q.inos[0].end) {
-		q.inos = q.inos[1:]
-	}
+// inoPool has the inode numbers for queued creates.
+type inoPool struct {
+	spawn func(func())
+	fetch func() inoRange // returns an empty range if it fails
+
+	mu      sync.Mutex // no other lock is taken under it
+	ranges  []inoRange
+	fetched chan struct{} // closed when the request in flight ends; nil if there is none
+}
+
+// peek returns the next inode number of a session, or 0. It requests more if few are left.
+func (p *inoPool) peek(s *session.Session) cfs.Ino {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.ranges = slices.DeleteFunc(p.ranges, func(r inoRange) bool { return r.sess != s || r.first == r.end })
 	left := 0
-	for _, r := range q.inos {
+	for _, r := range p.ranges {
 		left += int(r.end - r.first)
 	}
-	if left < inosPerGrant/2 && !q.refilling {
-		q.refilling = true
-		q.spawn(q.refillInos)
+	if left < inosPerGrant/2 && p.fetched == nil {
+		p.fetched = make(chan struct{})
+		p.spawn(p.refill)
 	}
 	if left == 0 {
 		return 0
 	}
-	return q.inos[0].first
+	return p.ranges[0].first
 }
 
-func (q *namespaceQueue) refillInos() {
-	r := q.fetchInos()
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.refilling = false; r.first < r.end {
-		q.inos = append(q.inos, r)
+func (p *inoPool) refill() {
+	r := p.fetch()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if r.first < r.end {
+		p.ranges = append(p.ranges, r)
 	}
-	close(q.changed)
-	q.changed = make(chan struct{})
+	close(p.fetched)
+	p.fetched = nil
 }
 
-// useIno consumes the number that peekIno has returned.
-func (q *namespaceQueue) useIno(i cfs.Ino) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if len(q.inos) > 0 && q.inos[0].first == i {
-		q.inos[0].first++
+// use consumes the number that peek has returned.
+func (p *inoPool) use(i cfs.Ino) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.ranges) > 0 && p.ranges[0].first == i {
+		p.ranges[0].first++
 	}
 }
 
-// fetching reports whether a request for inode numbers is in flight.
-func (q *namespaceQueue) fetching() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.refilling
+// isFetching reports whether a request is in flight.
+func (p *inoPool) isFetching() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.fetched != nil
 }
 
-// mayCreateLocked reports whether the queue has room, and no request for inode numbers has to be
-// waited for.
-func (q *namespaceQueue) mayCreateLocked() bool {
-	left := slices.ContainsFunc(q.inos, func(r inoRange) bool { return r.first < r.end })
-	return len(q.ops) < maxQueued && (left || !q.refilling)
+// wait waits for the request in flight if no number is left.
+func (p *inoPool) wait(ctx context.Context) error {
+	p.mu.Lock()
+	fetched, left := p.fetched, slices.ContainsFunc(p.ranges, func(r inoRange) bool { return r.first < r.end })
+	p.mu.Unlock()
+	if left || fetched == nil {
+		return nil
+	}
+	select {
+	case <-fetched:
+		return nil
+	case <-ctx.Done():
+		return ctxsync.Error(ctx, "create")
+	}
 }

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -19,7 +18,7 @@ func (wb *writeBehind) remove(ctx context.Context, cred cfs.Cred, kind cfs.OpKin
 	if !known || i == 0 || d == nil || !d.holdsLease() {
 		return false, nil
 	}
-	if err := cmp.Or(wb.pace(ctx, 1), wb.queue.awaitRoom(ctx)); err != nil {
+	if err := wb.awaitTurn(ctx); err != nil {
 		return false, err
 	}
 	wb.mu.Lock()
@@ -33,10 +32,10 @@ func (wb *writeBehind) remove(ctx context.Context, cred cfs.Cred, kind cfs.OpKin
 // queueRemoval applies op to the directory d and its entry n, which is nil if it is not in the
 // table. The caller holds wb.mu and the table's lock for n.
 func (wb *writeBehind) queueRemoval(d, n *inode, cred cfs.Cred, op cfs.Op) bool {
-	st, s := wb.leases.State(), wb.sessions.Current()
+	s := wb.sessions.Current()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	v, ok := wb.lockVictim(d, n, s, st, op.Ino)
+	v, ok := wb.lockVictim(d, n, s, op.Ino)
 	if !ok {
 		return false
 	}
@@ -47,15 +46,15 @@ func (wb *writeBehind) queueRemoval(d, n *inode, cred cfs.Cred, op cfs.Op) bool 
 	dir := d.overlayLocked()
 	op.Hold = v.held
 	op.AtNS = changeTime(dir.CtimeNS, v.CtimeNS)
-	p := &queuedOp{sess: s, cred: cred, op: op, effects: []effect{{ino: op.Dir, n: d, isDir: true}, v.effect()}}
-	if v.IsDir() {
+	p := newQueuedOp(s, cred, op, effect{ino: op.Dir, n: d, isDir: true}, v.effect())
+	if p.Victim = op.Ino; v.IsDir() {
 		p.effects[0].links = -1
 	}
 	if !wb.push(p, func() bool { return wb.cache.SwapEntry(op.Dir, op.Name, op.Ino, metacache.Entry{}) }) {
 		return false
 	}
 	d.entryChangedLocked(p.effects[0].links, op.AtNS)
-	v.unlink(op.AtNS)
+	v.unlink(&op)
 	return true
 }
 
@@ -64,23 +63,27 @@ type victim struct {
 	cfs.Attr
 	n    *inode // locked; nil if it is not in the table
 	held bool   // it is open here
+	// storeFirst is set if its closed data is still needed; see queuedState.
+	storeFirst bool
 }
 
 // lockVictim reports whether inode i can be removed from the locked directory d without a request,
-// and locks it if so. It must have no other name, no entries, no commit in flight and no other
-// client's exclusive lease. No client can get that lease meanwhile, because only its creator gets a
-// file's.
-func (wb *writeBehind) lockVictim(d, n *inode, s *session.Session, st *session.LeaseState, i cfs.Ino) (l victim, ok bool) {
-	if !d.mayQueueLocked(s, st) {
+// and locks it if so. It must have no other name, no entries, no commit that could follow the
+// removal, and no other client's exclusive lease. No client can get that lease meanwhile, because
+// only its creator gets a file's.
+func (wb *writeBehind) lockVictim(d, n *inode, s *session.Session, i cfs.Ino) (l victim, ok bool) {
+	if !d.mayQueueLocked(s) {
 		return l, false
 	}
 	if n == nil {
+		st := wb.leases.State()
 		a, ok := wb.cache.Attr(i, st.LeaseGen)
 		return victim{Attr: a}, ok && wb.leases.Now() < st.ReadUntil && !a.IsDir() && a.Nlink == 1 && (a.Owner == 0 || a.Owner == s.ID)
 	}
 	n.mu.Lock()
-	l = victim{Attr: n.overlayLocked(), n: n, held: n.refs > 0 && !n.isDir}
-	ok = n.mayQueueLocked(s, st) && !n.committing && n.sentAttrs.mask == 0 && !l.HasSnapshots && (l.Nlink == 1 || n.isDir && wb.cache.IsEmpty(i))
+	l = victim{Attr: n.overlayLocked(), n: n, held: n.isOpen() && !n.state.Lease().Dir}
+	l.storeFirst = len(n.closes) > 0 && (n.commit != nil || wb.queue.IsNeeded(n.closes[0].barrier))
+	ok = n.mayQueueLocked(s) && (n.commit == nil || l.storeFirst) && !l.HasSnapshots && (l.Nlink == 1 || l.IsDir() && wb.cache.IsEmpty(i))
 	if !ok {
 		n.mu.Unlock()
 	}
@@ -101,14 +104,15 @@ func (l *victim) effect() effect {
 	return effect{ino: l.Ino, n: l.n, links: -1}
 }
 
-// unlink applies the removal at a time.
-func (l *victim) unlink(at int64) {
+// unlink applies the operation that removes it.
+func (l *victim) unlink(op *cfs.Op) {
 	n := l.n
 	if n == nil {
 		return
 	}
 	n.queued.ops++
 	n.queued.links += l.effect().links
-	n.queued.attrs.add(0, &cfs.Attr{}, 0, at)
+	n.queued.attrs.add(0, &cfs.Attr{}, 0, op.AtNS)
+	n.queued.storeFirst, n.queued.replaced = l.storeFirst, op.Kind == cfs.OpRename
 	n.unlinkedLocked(l.held)
 }

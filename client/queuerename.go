@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -26,7 +25,7 @@ func (wb *writeBehind) rename(ctx context.Context, cred cfs.Cred, op cfs.Op) (ok
 	if !inOneVolume(ctx, from, to) {
 		return false, nil
 	}
-	if err := cmp.Or(wb.pace(ctx, 1), wb.queue.awaitRoom(ctx)); err != nil {
+	if err := wb.awaitTurn(ctx); err != nil {
 		return false, err
 	}
 	op.AtNS = a.CtimeNS
@@ -64,25 +63,26 @@ func (wb *writeBehind) lockAndRename(from, to *inode, cred cfs.Cred, op cfs.Op, 
 
 // queueRename applies a rename that replaces n, and returns its time, which is after op.AtNS.
 func (wb *writeBehind) queueRename(from, to, n *inode, cred cfs.Cred, op cfs.Op, moved metacache.Entry) (at int64, ok bool) {
-	st, s := wb.leases.State(), wb.sessions.Current()
-	if !from.mayQueueLocked(s, st) || !to.mayQueueLocked(s, st) {
+	s := wb.sessions.Current()
+	if !from.mayQueueLocked(s) || !to.mayQueueLocked(s) {
 		return 0, false
 	}
 	op.AtNS = changeTime(op.AtNS, from.overlayLocked().CtimeNS, to.overlayLocked().CtimeNS)
-	p := &queuedOp{sess: s, cred: cred, op: op, effects: []effect{{ino: op.Dir, n: from, isDir: true}, {ino: moved.Ino, renameOnly: true}}}
-	if from != to {
+	p := newQueuedOp(s, cred, op, effect{ino: op.Dir, n: from, isDir: true})
+	queued := &p.Ops[0]
+	if p.Renamed = moved.Ino; from != to {
 		p.effects = append(p.effects, effect{ino: op.NewDir, n: to, isDir: true})
 	}
 	var v victim
 	if op.Ino != 0 {
-		if v, ok = wb.lockVictim(to, n, s, st, op.Ino); !ok {
+		if v, ok = wb.lockVictim(to, n, s, op.Ino); !ok {
 			return 0, false
 		}
 		defer v.unlock()
 		if v.IsDir() {
 			return 0, false
 		}
-		p.op.Hold, p.op.AtNS = v.held, max(op.AtNS, v.CtimeNS)
+		queued.Hold, queued.AtNS = v.held, max(op.AtNS, v.CtimeNS)
 		p.effects = append(p.effects, v.effect())
 	}
 	if !wb.push(p, func() bool {
@@ -100,10 +100,10 @@ func (wb *writeBehind) queueRename(from, to, n *inode, cred cfs.Cred, op cfs.Op,
 	}) {
 		return 0, false
 	}
-	from.entryChangedLocked(0, p.op.AtNS)
+	from.entryChangedLocked(0, queued.AtNS)
 	if from != to {
-		to.entryChangedLocked(0, p.op.AtNS)
+		to.entryChangedLocked(0, queued.AtNS)
 	}
-	v.unlink(p.op.AtNS)
-	return p.op.AtNS, true
+	v.unlink(queued)
+	return queued.AtNS, true
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
 )
 
@@ -36,7 +37,7 @@ func (f *File) Read(ctx context.Context, p []byte, off uint64) (int, error) {
 func (n *inode) read(ctx context.Context, p []byte, off uint64) (int, error) {
 	for try := 0; ; try++ {
 		var x extentCache
-		if !n.holdsLease() || n.c.leases.Now() >= n.c.leases.State().ExclusiveUntil { // else the size is known: another may have changed it
+		if !n.has(coherence.OwnContent) { // Another client may have changed the size.
 			var err error
 			if x, err = n.extentsAt(ctx, off); err != nil {
 				return 0, err
@@ -88,13 +89,13 @@ type span struct{ off, end uint64 }
 func (n *inode) readWritten(p []byte, off uint64) (size uint64, gaps []span, version uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	size = n.visibleSizeLocked()
+	size = n.dirty.size(n.attr.Size, false)
 	if off >= size {
 		return size, nil, 0
 	}
 	end := min(off+uint64(len(p)), size)
 	gaps = []span{{off, end}}
-	for _, k := range n.chunks { // a later chunk covers an earlier
+	for _, k := range n.dirty.chunks { // a later chunk covers an earlier
 		if k.tentative || !k.overlaps(off, end) {
 			continue
 		}
@@ -103,17 +104,6 @@ func (n *inode) readWritten(p []byte, off uint64) (size uint64, gaps []span, ver
 		gaps = cut(gaps, from, to)
 	}
 	return size, gaps, n.extents.version
-}
-
-// visibleSizeLocked returns a file's size without its tentative appends.
-func (n *inode) visibleSizeLocked() uint64 {
-	size := max(n.attr.Size, n.sentAttrs.size(), n.pendingAttrs.size())
-	for _, k := range n.chunks {
-		if !k.tentative {
-			size = max(size, k.end())
-		}
-	}
-	return size
 }
 
 // cut takes [off, end) out of the spans.

@@ -2,6 +2,7 @@ package client
 
 import (
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -43,7 +44,7 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 			c.returnLeaseFor(epoch, i, ack)
 			return
 		}
-		if c.queue.affects(i) { // reported attributes must be durable
+		if c.queue.Affects(i) { // reported attributes must be durable
 			c.wg.Go(func() { c.reportFor(epoch, i, ack) })
 			return
 		}
@@ -81,18 +82,18 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 // recallIdle reports whether the exclusive lease of a file can be returned as part of a batch.
 func (c *Client) recallIdle(i cfs.Ino) bool {
 	n := c.inodes.find(i)
-	if n == nil || c.inodes.isOpen(n) {
+	if n == nil || n.isOpen() {
 		return false
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.batchRecalled = n.lease != leaseNone && !n.isDir
-	return n.batchRecalled
+	n.returning.batched = n.state.State().HasLease() && !n.state.Lease().Dir
+	return n.returning.batched
 }
 
 // reportFor reports the attributes of an inode once its queued operations are durable.
 func (c *Client) reportFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
-	if c.queue.await(c.ctx, false, i) != nil {
+	if session.RetryWhileFull(func() error { return c.queue.Await(c.ctx, i) }) != nil {
 		return
 	}
 	a, ok := c.inodes.exclusiveAttr(i)

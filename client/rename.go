@@ -7,43 +7,49 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// flushBeforeReplace commits a file that is about to be renamed over another, so that one of them
-// is whole after a crash even without fsync. If that fails, so does the rename, but only once,
-// because the file may be rewritten without an fsync.
-func (c *Client) flushBeforeReplace(ctx context.Context, op *cfs.Op) error {
-	if op.Flags != 0 {
-		return nil
-	}
+// prepareRename orders the dirty data of a file before its rename over another, so that one of them
+// is whole after a crash, even if the file is still open. A file that has lost data is not renamed.
+// That fails only once, because the file may be rewritten without an fsync.
+func (c *Client) prepareRename(ctx context.Context, op *cfs.Op) (*inode, error) {
 	i, known := c.local.name(op.Dir, op.Name)
 	if !known && !slices.ContainsFunc(c.inodes.all(), (*inode).incomplete) {
-		return nil
+		return nil, nil
 	}
 	if !known {
-		a, err := c.Lookup(ctx, op.Dir, op.Name)
-		if err != nil {
-			return nil // the rename will report it
-		}
+		a, _ := c.Lookup(ctx, op.Dir, op.Name) // The rename reports an error.
 		i = a.Ino
 	}
 	n := c.inodes.find(i)
 	if n == nil || !n.incomplete() {
-		return nil
+		return nil, nil
 	}
-	if old, known := c.local.name(op.NewDir, op.NewName); known && old == 0 {
-		return nil
+	if old, known := c.local.name(op.NewDir, op.NewName); !known || old != 0 {
+		n.markClosed()
 	}
-	if err := n.flush(ctx); err != nil {
-		return err
-	}
-	defer c.inodes.settle(n) // only the error may have kept it in the table
-	return n.untold()
+	return n, n.takeLoss()
 }
 
 // incomplete reports whether a file has dirty data, or has lost data without a report.
 func (n *inode) incomplete() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.dirtyLocked() || !n.isDir && n.lost.err != nil && !n.told
+	return n.isDirtyLocked() || n.hasLossLocked()
+}
+
+func (n *inode) hasLossLocked() bool {
+	return !n.attr.IsDir() && n.errs.lost.err != nil && !n.errs.reported
+}
+
+// takeLoss is takeError for a file that has lost data.
+func (n *inode) takeLoss() error {
+	n.mu.Lock()
+	lost := n.hasLossLocked()
+	n.mu.Unlock()
+	if !lost {
+		return nil
+	}
+	defer n.c.inodes.settle(n) // Only the error may have kept it in the table.
+	return n.takeError()
 }
 
 // renameNow commits a rename before it returns. The reply omits the moved inodes, and no recall
@@ -82,8 +88,8 @@ func (n *inode) renamedIn(dir *cfs.Attr) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {
-	case n.lease == leaseNone || n.attr.Gen >= dir.Gen:
-	case n.away || !n.isDir && n.attr.Nlink > 1:
+	case !n.state.State().HasLease() || n.attr.Gen >= dir.Gen:
+	case n.commit != nil || !n.attr.IsDir() && n.attr.Nlink > 1:
 		return false
 	default:
 		n.attr.CtimeNS = dir.CtimeNS

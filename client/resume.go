@@ -3,8 +3,10 @@ package client
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -36,7 +38,7 @@ func (c *Client) restore(st *savedSession) error {
 		NextSeq: st.NextSeq + uint64(skip), NextStripe: st.NextStripe + uint64(skip),
 	})
 	for _, r := range st.Inos {
-		c.queue.inos = append(c.queue.inos, inoRange{s, r[0], r[1]})
+		c.writeBehind.inos.ranges = append(c.writeBehind.inos.ranges, inoRange{s, r[0], r[1]})
 	}
 	c.writeBehind.lostNames.of, c.writeBehind.lostNames.rest = map[cfs.Ino]loss{}, st.OtherLostNames.loss()
 	for i, e := range st.LostNames {
@@ -52,9 +54,10 @@ func (c *Client) restore(st *savedSession) error {
 
 func (c *Client) restoreInode(st *savedInode) {
 	n := c.open(st.Ino)
-	n.attr, n.shared, n.gone = st.Attr, st.Shared, st.Gone
-	n.failures, n.told, n.err, n.lost = st.Failures, st.Reported, st.Failure.loss().err, st.Lost.loss()
-	n.locksLostIn, n.locksLostAt = st.LocksLostIn, fromUnixNS(st.LocksLostNS)
+	n.attr, n.gone = st.Attr, st.Gone
+	n.errs = writeErrors{count: st.Failures, reported: st.Reported, err: st.Failure.loss().err, lost: st.Lost.loss()}
+	n.state.Opened(st.Shared, metacache.Grant{}, time.Time{})
+	n.state.LoseLocks(st.LocksLostIn, fromUnixNS(st.LocksLostNS))
 	if !st.Open {
 		c.release(n) // It stays in the table if it has an unreported error.
 		return
@@ -81,8 +84,7 @@ func (c *Client) Reopen(_ context.Context, h HandleState) (*File, error) {
 		return nil, cfs.Errorf("reopen", cfs.Invalid, "inode %d was not open in the suspended client", uint64(h.Ino))
 	}
 	f := c.handle(n, h.Flags)
-	f.opened, f.before, f.synced = fromUnixNS(h.OpenedNS), h.Before, h.Synced
-	f.told.Store(h.Reported)
+	f.opened, f.before, f.reported, f.synced = fromUnixNS(h.OpenedNS), h.Before, h.Reported, h.Synced
 	return f, nil
 }
 

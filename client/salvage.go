@@ -187,7 +187,7 @@ func (n *inode) salvageRefused(from Origin, data []byte, off uint64, err error) 
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.lost = loss{time.Now(), err}
+	n.errs.lost = loss{time.Now(), err}
 	n.c.salvage.add(n.c.sessions.Current().Replaced, n.ino, off, data, err)
 }
 

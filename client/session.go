@@ -13,7 +13,8 @@ import (
 // sessionHooks connects the session to the caches and the inodes.
 func (c *Client) sessionHooks() session.Hooks {
 	return session.Hooks{
-		Report: c.report, Syncing: c.closed.commitAtClose, Recall: c.recall, Expiring: c.locksLost, FreeSpace: c.freeSpace,
+		Report: c.report, Recall: c.recall, Expiring: c.locksLost, FreeSpace: c.freeSpace,
+		Syncing:    func() { c.syncing.set(syncGrace) },
 		EpochEnded: func() { c.frontEnd.invalidate(Observer.ForgetAll) },
 		Expired: func(old *session.Session) {
 			for _, n := range c.inodes.all() { // first, because the observer may block
@@ -31,7 +32,7 @@ func (c *Client) report(req *wirepb.Heartbeat, withOpens bool) {
 			c.stripes.Suspect(n.ID)
 		}
 	}
-	req.LazyDirTimes, req.Activity = c.cfg.LazyDirTimes, c.stats.activity.report()
+	req.LazyDirTimes, req.Activity, req.Overtaking = c.cfg.LazyDirTimes, c.stats.activity.report(), c.overtaking.isSet()
 	if req.Unreachable = c.stripes.Unreachable(); withOpens {
 		opens, written := c.inodes.opens()
 		req.Opens, req.Written = opens, uint32(written)
@@ -44,7 +45,7 @@ func (c *Client) freeSpace(ctx context.Context, wait bool) error {
 		return nil
 	}
 	defer c.holds.wait(ctx)
-	return c.queue.await(ctx, true)
+	return c.queue.AwaitAll(ctx)
 }
 
 // Servers returns the configured addresses, followed by the others in the cluster map.

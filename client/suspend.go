@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 )
@@ -43,10 +44,9 @@ func (c *Client) quiesce(ctx context.Context) error {
 		}
 		for _, n := range all {
 			n.mu.Lock()
-			n.ranges.returnIdleLocked(time.Now())
-			err := n.waitLocked(ctx, func() bool { return n.lease == leaseNone })
+			n.actLocked(n.state.ReturnRanges())
 			n.mu.Unlock()
-			if err != nil {
+			if err := n.awaitReturn(ctx); err != nil {
 				return err
 			}
 		}
@@ -62,7 +62,7 @@ func (c *Client) quiesce(ctx context.Context) error {
 }
 
 func (c *Client) isQuiet() bool {
-	return !c.queue.fetching() && !c.locks.InUse() && !c.holds.sending() && !slices.ContainsFunc(c.inodes.all(), (*inode).kept)
+	return !c.writeBehind.inos.isFetching() && !c.locks.InUse() && !c.holds.sending() && !slices.ContainsFunc(c.inodes.all(), (*inode).isPinned)
 }
 
 // saveState describes a client whose goroutines have ended.
@@ -74,7 +74,7 @@ func (c *Client) saveState() *savedSession {
 		SpaceUsed: s.SpaceUsed, SpaceLimit: s.SpaceLimit, Locks: c.locks.Save(),
 		Unreleased: append(c.holds.interrupted, c.inherited.unreleased...), LostNames: map[cfs.Ino]savedError{}, OtherLostNames: saveLoss(c.writeBehind.lostNames.rest),
 	}
-	for _, r := range c.queue.inos {
+	for _, r := range c.writeBehind.inos.ranges {
 		if r.sess.ID == s.ID && r.first < r.end {
 			st.Inos = append(st.Inos, [2]cfs.Ino{r.first, r.end})
 		}
@@ -89,14 +89,14 @@ func (c *Client) saveState() *savedSession {
 }
 
 func (n *inode) save() savedInode {
-	open := n.c.inodes.isOpen(n)
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	lostIn, lostAt := n.state.LocksLost()
 	return savedInode{
-		Ino: n.ino, Attr: n.attr, Open: open, Written: n.writers > 0, Registered: n.registered.Load(), Shared: n.shared,
+		Ino: n.ino, Attr: n.attr, Open: n.isOpen(), Written: n.writers > 0, Registered: n.registered.Load(), Shared: n.state.State() == coherence.Shared,
 		Orphan: n.orphan.Load(), Gone: n.gone,
-		Failures: n.failures, Reported: n.told, Failure: saveLoss(loss{err: n.err}), Lost: saveLoss(n.lost),
-		LocksLostIn: n.locksLostIn, LocksLostNS: unixNS(n.locksLostAt),
+		Failures: n.errs.count, Reported: n.errs.reported, Failure: saveLoss(loss{err: n.errs.err}), Lost: saveLoss(n.errs.lost),
+		LocksLostIn: lostIn, LocksLostNS: unixNS(lostAt),
 	}
 }
 
@@ -114,5 +114,5 @@ type HandleState struct {
 func (f *File) State() HandleState {
 	f.n.mu.Lock()
 	defer f.n.mu.Unlock()
-	return HandleState{f.n.ino, f.flags, f.opened.UnixNano(), f.before, f.told.Load(), f.synced}
+	return HandleState{f.n.ino, f.flags, f.opened.UnixNano(), f.before, f.reported, f.synced}
 }

@@ -3,6 +3,8 @@ package client
 import (
 	"cmp"
 	"context"
+	"sync/atomic"
+	"time"
 
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/wire"
@@ -17,11 +19,40 @@ type Drainer interface {
 	Drain(ctx context.Context) error
 }
 
+// syncGrace is how long close commits a file itself after the leader has asked for a sync. It
+// covers the time to the next heartbeat, or to the snapshot.
+const syncGrace = time.Second
+
+// timedFlag is a flag that clears itself.
+type timedFlag struct{ until atomic.Pointer[time.Time] }
+
+func (f *timedFlag) set(d time.Duration) { f.until.Store(new(time.Now().Add(d))) }
+
+func (f *timedFlag) isSet() bool {
+	until := f.until.Load()
+	if until != nil && time.Now().After(*until) {
+		f.until.CompareAndSwap(until, nil) // Later calls need not read the clock.
+		return false
+	}
+	return until != nil
+}
+
+// SyncAll commits all dirty data and queued namespace operations, as syncfs(2) does. It returns the
+// first write-back error that no handle has reported, and leaves it for the file's next Sync.
+func (c *Client) SyncAll(ctx context.Context) error {
+	all := c.inodes.all()
+	err := c.commitAll(ctx, all)
+	for _, n := range all {
+		err = cmp.Or(err, n.peekError())
+	}
+	return err
+}
+
 // commitAll commits all dirty data and queued namespace operations. It leaves write-back errors to
 // the files' handles.
 func (c *Client) commitAll(ctx context.Context, all []*inode) error {
 	c.sealTogether(all)
-	err := c.queue.await(ctx, true)
+	err := c.queue.AwaitAll(ctx)
 	for _, n := range all {
 		err = cmp.Or(err, n.flush(ctx))
 	}
@@ -45,7 +76,7 @@ func (c *Client) syncFor(epoch, mapVersion uint64, ack *wirepb.Ack) {
 	if c.inherited.wait(c.ctx) != nil {
 		return
 	}
-	c.closed.commitAtClose()
+	c.syncing.set(syncGrace)
 	c.drainFrontEnd()
 	commit := func() error { return c.commitAll(c.ctx, c.inodes.all()) }
 	buffered := c.maps.Current().Settings.BufferSharedWrites
@@ -62,7 +93,7 @@ func (c *Client) syncFor(epoch, mapVersion uint64, ack *wirepb.Ack) {
 		c.leases.Unclaim(ack.Id)
 		return
 	}
-	c.closed.commitAtClose()
+	c.syncing.set(syncGrace)
 	ack.Kind = uint32(wire.AckSynced)
 	c.leases.Acknowledge(epoch, ack)
 }

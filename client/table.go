@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 )
@@ -21,12 +22,12 @@ type inodeTable struct {
 		m  map[cfs.Ino]*inode
 	}
 	open atomic.Int64 // inodes with references
-	// mourned are those that stay for a failure alone.
-	mourned atomic.Int64
+	// retained counts the inodes that only an unreported error keeps here.
+	retained atomic.Int64
 }
 
-// maxMourned bounds them: of others the log tells alone.
-const maxMourned = 1024
+// maxRetained bounds them. Further errors are only logged.
+const maxRetained = 1024
 
 func (t *inodeTable) lock(i cfs.Ino) (m map[cfs.Ino]*inode, unlock func()) {
 	s := &t.shard[metacache.HashIno(i)>>58%tableShards]
@@ -65,7 +66,7 @@ func (t *inodeTable) opens() (all []uint64, written int) {
 		s := &t.shard[i]
 		s.mu.Lock()
 		for i, n := range s.m {
-			if n.refs == 0 && !n.hasSharedDirtyData() {
+			if !n.isOpen() && !n.hasSharedDirtyData() {
 				continue
 			}
 			all = append(all, uint64(i))
@@ -83,15 +84,17 @@ func (t *inodeTable) opens() (all []uint64, written int) {
 func (n *inode) isWritten() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.writers > 0 || len(n.chunks) > 0
+	return n.isWrittenLocked()
 }
+
+func (n *inode) isWrittenLocked() bool { return n.writers > 0 || len(n.dirty.chunks) > 0 }
 
 // orphan marks an inode that loses its last name, and reports whether it is open.
 func (t *inodeTable) orphan(i cfs.Ino) bool {
 	m, unlock := t.lock(i)
 	defer unlock()
 	n := m[i]
-	if n == nil || n.refs == 0 {
+	if n == nil || !n.isOpen() {
 		return false
 	}
 	n.orphan.Store(true)
@@ -106,46 +109,32 @@ func (t *inodeTable) settle(n *inode) {
 }
 
 func (t *inodeTable) settleLocked(m map[cfs.Ino]*inode, n *inode) {
-	if n.refs > 0 || m[n.ino] != n || n.kept() {
+	if n.isOpen() || m[n.ino] != n || n.isPinned() {
 		return
 	}
-	if err := n.secret(); err != nil {
-		if n.mourned {
+	if err := n.peekError(); err != nil {
+		if n.retained {
 			return
 		}
 		n.c.log.Error("write-back failed after the file was closed; its next fsync will report the error", "ino", uint64(n.ino), "err", err)
-		if t.mourned.Load() < maxMourned {
-			t.mourned.Add(1)
-			n.mourned = true
+		if t.retained.Load() < maxRetained {
+			t.retained.Add(1)
+			n.retained = true
 			return
 		}
 	}
-	if n.mourned {
-		t.mourned.Add(-1)
+	if n.retained {
+		t.retained.Add(-1)
 	}
 	n.c.cache.NoteEvicted(n.ino)
 	delete(m, n.ino)
-}
-
-// isOpen reports that handles of an inode are open here.
-func (t *inodeTable) isOpen(n *inode) bool {
-	_, unlock := t.lock(n.ino)
-	defer unlock()
-	return n.refs > 0
-}
-
-// isOpenOnce reports that one handle of an inode is open here, or is being opened.
-func (t *inodeTable) isOpenOnce(n *inode) bool {
-	_, unlock := t.lock(n.ino)
-	defer unlock()
-	return n.refs == 1
 }
 
 // getLocked returns the entry of an inode in its shard m, and creates it if necessary.
 func (t *inodeTable) getLocked(m map[cfs.Ino]*inode, i cfs.Ino) *inode {
 	n := m[i]
 	if n == nil {
-		n = &inode{c: t.client, ino: i, moved: make(chan struct{}), order: newOrder()}
+		n = &inode{c: t.client, ino: i, state: coherence.New(i), order: newOrder()}
 		m[i] = n
 	}
 	return n
@@ -161,7 +150,7 @@ func (c *Client) open(i cfs.Ino) *inode {
 }
 
 func (c *Client) ref(n *inode) {
-	if n.refs++; n.refs == 1 {
+	if n.refs.Add(1) == 1 {
 		c.inodes.open.Add(1)
 	}
 }
@@ -170,7 +159,7 @@ func (c *Client) ref(n *inode) {
 func (c *Client) retain(n *inode) bool {
 	_, unlock := c.inodes.lock(n.ino)
 	defer unlock()
-	if n.refs == 0 {
+	if !n.isOpen() {
 		return false
 	}
 	c.ref(n)
@@ -183,7 +172,7 @@ func (c *Client) openCount() int { return int(c.inodes.open.Load()) }
 // the cluster that it can go. What is not committed then stays until it is.
 func (c *Client) release(n *inode) {
 	m, unlock := c.inodes.lock(n.ino)
-	if n.refs == 1 && n.orphan.Load() && n.discard() && c.ctx.Err() == nil {
+	if n.refs.Load() == 1 && n.orphan.Load() && n.discard() && c.ctx.Err() == nil {
 		unlock()
 		// It may have a name yet: the cluster is told that it can go when it has all.
 		c.wg.Go(func() {
@@ -194,8 +183,7 @@ func (c *Client) release(n *inode) {
 		})
 		return
 	}
-	n.refs--
-	last := n.refs == 0
+	last := n.refs.Add(-1) == 0
 	over := func() {}
 	if last {
 		if n.orphan.Load() {

@@ -86,7 +86,9 @@ func testTraceOfACommitThatNobodyWaitsFor(t *testing.T) {
 	c := cl.mount(t, func(cfg *client.Config) { cfg.Traces = optrace.New(0, 64) })
 	f := create(t, c, "f")
 	cl.beforeCommand.set(func(*cfs.Command) { time.Sleep(2 * optrace.SlowAfter) })
-	must(t, client.CommitInBackground(f, cfs.Op{Kind: cfs.OpSetAttr, Ino: inoOf(f), Mask: cfs.SetMtimeNow}))
+	write(t, f, []byte("x"), 0)
+	client.StartWriteBack(c, inoOf(f))
+	testkit.Eventually(t, "the commit", func() bool { return !client.IsDirty(f) })
 	if commits := c.Traces().Slowest(optrace.Commit, time.Hour, 100); len(commits) != 1 || len(commits[0].Stages()) == 0 {
 		t.Errorf("%+v", commits)
 	}

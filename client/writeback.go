@@ -6,12 +6,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/internal/invariants"
 )
 
 // runWriteBack commits old dirty data and returns idle leases, until the client ends.
 func (c *Client) runWriteBack() {
-	tick := time.NewTicker(commitAfter / 5)
+	tick := time.NewTicker(coherence.MaxDirtyAge / 5)
 	defer tick.Stop()
 	for {
 		select {
@@ -42,7 +43,7 @@ func fullestInodes(all []*inode, keep int) (seal []*inode) {
 	for _, n := range all {
 		u := usage{n: n}
 		n.mu.Lock()
-		for _, k := range n.chunks {
+		for _, k := range n.dirty.chunks {
 			if k.state == chunkOpen {
 				u.data, u.memory = u.data+k.n, u.memory+k.slab.size()
 			}
@@ -65,30 +66,23 @@ func fullestInodes(all []*inode, keep int) (seal []*inode) {
 // exclusive leases.
 func (c *Client) flushAll(ctx context.Context, leave bool) error {
 	c.ending.Store(leave)
-	first := c.queue.await(ctx, true)
 	all := c.inodes.all()
-	var pack packer
 	for i := range all {
-		n := c.open(all[i].ino) // keeps its error for this caller; the entry may be a new one
-		all[i] = n
-		n.mu.Lock()
-		pack.takeLocked(n, anyChunk)
-		n.mu.Unlock()
-		if leave {
+		all[i] = c.open(all[i].ino) // It keeps its error for this caller. The entry may be a new one.
+	}
+	if c.sealTogether(all); leave {
+		for _, n := range all {
 			n.startReturn()
 		}
-		n.sealAll()
 	}
-	pack.start(c)
+	first := c.queue.AwaitAll(ctx)
 	for _, n := range all {
 		err := n.flush(ctx)
-		if err == nil {
-			n.mu.Lock()
-			err = n.waitLocked(ctx, func() bool { return n.lease == leaseNone || !leave })
-			n.mu.Unlock()
+		if err == nil && leave {
+			err = n.awaitReturn(ctx)
 		}
 		if err == nil {
-			err = n.untold()
+			err = n.takeError()
 		}
 		if first == nil {
 			first = err
@@ -98,20 +92,16 @@ func (c *Client) flushAll(ctx context.Context, leave bool) error {
 	return first
 }
 
-// mayDefer reports whether a close may skip the commit. If a device is full, close must report
-// ENOSPC.
-func (n *inode) mayDefer() bool { return n.holdsLease() && !n.c.stripes.AnyFull() }
-
-// checkWriteBackLocked asserts invariants 1 to 4 of the package doc.
+// checkWriteBackLocked asserts the invariants of the package doc.
 func (n *inode) checkWriteBackLocked() {
-	previous := &chunk{state: chunkCommitting, ranged: true}
-	for _, k := range n.chunks {
+	d, previous := &n.dirty, &chunk{state: chunkCommitting, ranged: true}
+	for _, k := range d.chunks {
 		invariants.Check(previous.seq < k.seq && k.state != chunkDropped && k.slab != nil, "inode %d: chunk %d after %d is in state %d", n.ino, k.seq, previous.seq, k.state)
-		invariants.Check(k.state != chunkCommitting || n.committing && previous.state == chunkCommitting, "inode %d: chunk %d commits out of order", n.ino, k.seq)
+		invariants.Check(k.state != chunkCommitting || n.commit != nil && previous.state == chunkCommitting, "inode %d: chunk %d commits out of order", n.ino, k.seq)
 		invariants.Check(previous.ranged || !k.ranged, "inode %d: ranged chunk %d follows one that is not", n.ino, k.seq)
 		previous = k
 	}
-	invariants.Check(n.attrChangesDone == n.attrChanges || n.attrChangesDone < n.attrChanges && n.pendingAttrs.mask|n.sentAttrs.mask != 0,
-		"inode %d: %d of %d attribute changes are done, and none is left", n.ino, n.attrChangesDone, n.attrChanges)
-	invariants.Check((n.lease == leaseNone) == (n.leaseSession == nil) && n.queued.ops >= 0, "inode %d: lease status %d, %d queued operations", n.ino, n.lease, n.queued.ops)
+	invariants.Check(d.changesDone == d.changes || d.changesDone < d.changes && d.hasAttrs(),
+		"inode %d: %d of %d attribute changes are done, and none is left", n.ino, d.changesDone, d.changes)
+	invariants.Check(n.queued.ops >= 0, "inode %d has %d queued operations", n.ino, n.queued.ops)
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/coherence"
+	"github.com/claudefs/claudefs/client/internal/commitqueue"
 	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/client/internal/session"
 )
@@ -17,7 +19,7 @@ import (
 // be sent directly, and an error only if its context has ended.
 type writeBehind struct {
 	*core
-	queue     *namespaceQueue
+	inos      inoPool
 	local     *localView
 	exclusive *exclusiveLeases
 	getXattr  func(context.Context, cfs.Ino, string) ([]byte, error)
@@ -28,14 +30,37 @@ type writeBehind struct {
 	lostNames lostNames
 }
 
+// queuedOp is an operation that has been applied in memory.
+type queuedOp struct {
+	commitqueue.Entry
+	effects []effect
+}
+
+// effect is the change that a queued operation makes to one inode.
+type effect struct {
+	ino   cfs.Ino
+	n     *inode // nil if it is not in the table
+	links int
+	isDir bool // it is the directory that is changed
+}
+
+func newQueuedOp(s *session.Session, cred cfs.Cred, op cfs.Op, effects ...effect) *queuedOp {
+	p := &queuedOp{effects: effects}
+	p.Session, p.Cred, p.Ops, p.Value = s, cred, []cfs.Op{op}, p
+	return p
+}
+
 // queuedState sums up the effects of the queued operations on an inode. inode.mu guards it.
 type queuedState struct {
 	ops          int // while above 0, attributes from the leader are stale
 	links        int
 	attrs        attrDelta
-	noDefaultACL bool   // a directory that is known to have no default ACL
-	piggybacked  uint64 // the number of a queued commit that no caller has waited for yet, or 0
-	aclSets      int    // commands that change the default ACL
+	noDefaultACL bool // a directory that is known to have no default ACL
+	aclSets      int  // commands that change the default ACL
+	// storeFirst is set if a queued operation deletes the file, but earlier ones need its data. A
+	// crash between them would otherwise leave the file empty.
+	storeFirst bool
+	replaced   bool // that operation is a rename
 }
 
 // apply makes the changes to a.
@@ -43,14 +68,13 @@ func (m *queuedState) apply(a *cfs.Attr) {
 	if m.ops == 0 {
 		return
 	}
-	a.Nlink = uint32(int(a.Nlink) + m.links)
+	a.Nlink = uint32(max(0, int(a.Nlink)+m.links))
 	m.attrs.apply(a)
 }
 
 // mayQueueLocked reports whether session s may change the inode in memory.
-func (n *inode) mayQueueLocked(s *session.Session, st *session.LeaseState) bool {
-	return n.lease == leaseHeld && n.leaseSession == s && !n.gone && st.Session == s.ID && n.c.sessions.Current() == s && n.c.leases.Now() < st.ExclusiveUntil &&
-		!n.c.cache.OutcomeUnknown(n.ino) && !n.c.sessions.MetadataFull.Load() && !n.grantRefusesLocked()
+func (n *inode) mayQueueLocked(s *session.Session) bool {
+	return n.state.Lease().Session == s.ID && !n.gone && n.rightsLocked().Has(coherence.BufferNames)
 }
 
 // entryChangedLocked records a queued change to a directory's entries.
@@ -58,7 +82,7 @@ func (n *inode) entryChangedLocked(links int, at int64) {
 	n.queued.ops++
 	n.queued.links += links
 	n.queued.attrs.add(cfs.SetMtime, &cfs.Attr{MtimeNS: at}, 0, at)
-	n.lastUsed = time.Now()
+	n.state.Use(time.Now())
 }
 
 // changeTime returns the timestamp for a queued change to inodes with the given ctimes. It is later
@@ -70,51 +94,55 @@ const queueableAttrs = deferrableAttrs &^ (cfs.SetSize | cfs.SetKillPriv)
 
 // push queues an operation. The caller has locked its inodes.
 func (wb *writeBehind) push(p *queuedOp, apply func() bool) bool {
-	if !wb.queue.push(p, func() bool { return !wb.readOnly() && apply() }) {
+	for _, on := range p.effects {
+		p.Inodes = append(p.Inodes, on.ino)
+	}
+	if !wb.queue.Push(&p.Entry, apply) {
 		return false
 	}
 	wb.stats.behindOps.Add(1)
 	return true
 }
 
-// affected returns the inodes that a command changes. If all is true, some are unknown.
-func (wb *writeBehind) affected(ops []cfs.Op) (inos []cfs.Ino, all bool) {
-	add := func(i cfs.Ino) {
-		if i != 0 {
-			inos = append(inos, i)
+// awaitTurn waits until the rate limit and the queue admit one more operation.
+func (wb *writeBehind) awaitTurn(ctx context.Context) error {
+	return cmp.Or(wb.pace(ctx, 1), wb.queue.AwaitRoom(ctx))
+}
+
+// describe returns what the queue needs to know of a direct command.
+func (wb *writeBehind) describe(ops []cfs.Op) commitqueue.Direct {
+	d := commitqueue.Direct{Ops: ops}
+	add := func(inos ...cfs.Ino) {
+		for _, i := range inos {
+			if i != 0 {
+				d.Inodes = append(d.Inodes, i)
+			}
 		}
 	}
-	at := func(dir cfs.Ino, name string) {
+	at := func(dir cfs.Ino, name string) cfs.Ino {
 		i, known := wb.local.name(dir, name)
-		add(i)
-		all = all || !known
+		d.Unknown = d.Unknown || !known
+		return i
 	}
 	for i := range ops {
 		op := &ops[i]
-		add(op.Ino)
-		switch op.Kind {
-		case cfs.OpCreate, cfs.OpLink, cfs.OpUnlink:
+		switch add(op.Ino); op.Kind {
+		case cfs.OpCreate, cfs.OpLink:
+			add(op.Dir)
+		case cfs.OpUnlink:
+			if victim, known := wb.local.name(op.Dir, op.Name); known {
+				a, _ := wb.inodes.exclusiveAttr(victim)
+				d.Victim, d.Deletes = victim, a.Nlink == 1
+			}
 			add(op.Dir)
 		case cfs.OpRmdir:
-			add(op.Dir)
-			at(op.Dir, op.Name)
+			d.Victim = at(op.Dir, op.Name)
+			add(op.Dir, d.Victim)
 		case cfs.OpRename:
-			add(op.Dir)
-			add(op.NewDir)
-			at(op.Dir, op.Name)
-			at(op.NewDir, op.NewName)
+			add(op.Dir, op.NewDir, at(op.Dir, op.Name), at(op.NewDir, op.NewName))
 		}
 	}
-	return inos, all
-}
-
-// bypass orders a direct command with the queue; see namespaceQueue.bypass.
-func (wb *writeBehind) bypass(ctx context.Context, ops []cfs.Op) (leave func(), err error) {
-	if !wb.cfg.WriteBehind || len(ops) == 0 {
-		return func() {}, nil
-	}
-	inos, all := wb.affected(ops)
-	return wb.queue.bypass(ctx, inos, all)
+	return d
 }
 
 // setAttr queues a change to the attributes of a directory.
@@ -122,36 +150,36 @@ func (wb *writeBehind) setAttr(ctx context.Context, cred cfs.Cred, d *inode, mas
 	if !wb.cfg.WriteBehind || cred.Enforce || mask&^queueableAttrs != 0 || !d.isDirectory() || !d.holdsLease() {
 		return out, false, nil
 	}
-	if err := cmp.Or(wb.pace(ctx, 1), wb.queue.awaitRoom(ctx)); err != nil {
+	if err := wb.awaitTurn(ctx); err != nil {
 		return out, false, err
 	}
 	wb.mu.Lock()
 	defer wb.mu.Unlock()
-	st, s := wb.leases.State(), wb.sessions.Current()
+	s := wb.sessions.Current()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.mayQueueLocked(s, st) {
+	if !d.mayQueueLocked(s) {
 		return out, false, nil
 	}
 	dir := d.overlayLocked()
 	op := cfs.Op{Kind: cfs.OpSetAttr, Ino: d.ino, Lease: true, Mask: mask, Attr: *a, AtNS: changeTime(dir.CtimeNS)}
-	p := &queuedOp{sess: s, cred: cred, op: op, effects: []effect{{ino: d.ino, n: d, isDir: true}}}
+	p := newQueuedOp(s, cred, op, effect{ino: d.ino, n: d, isDir: true})
 	if !wb.push(p, func() bool { wb.cache.InvalidateValues(d.ino); return true }) {
 		return out, false, nil
 	}
 	d.queued.ops++
 	d.queued.attrs.add(mask, a, dir.Mode, op.AtNS)
-	d.lastUsed = time.Now()
+	d.state.Use(time.Now())
 	return d.overlayLocked(), true, nil
 }
 
 // SyncDir waits until the changes to a directory's entries are durable. It reports a lost one once.
 func (c *Client) SyncDir(ctx context.Context, dir cfs.Ino) error {
-	if err := c.queue.await(ctx, false, dir); err != nil {
+	if err := c.queue.Await(ctx, dir); err != nil {
 		return err
 	}
 	if n := c.inodes.find(dir); n != nil {
-		return n.untold()
+		return n.takeError()
 	}
 	return nil
 }

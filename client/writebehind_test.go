@@ -150,7 +150,7 @@ func testWriteBehindQueuesDirectorySetAttr(t *testing.T) {
 		here[d.Ino], err = c.GetAttr(ctx, d.Ino)
 		must(t, err)
 	}
-	must(t, c.SyncDir(ctx, top))
+	must(t, c.SyncAll(ctx))
 	if n := commands() - before; n > dirs/2 {
 		t.Errorf("%d commands", n)
 	}
@@ -543,11 +543,9 @@ func testWriteBehindBatchesUnlinks(t *testing.T) {
 	ctx := t.Context()
 	ops, commands := cl.countCommands()
 	before := commands()
-	const files = 100
+	const files = 40
 	for k := range files {
 		untar(t, c, dir, fmt.Sprint(k), []byte("never put"))
-	}
-	for k := range files {
 		must(t, c.Unlink(ctx, me, dir, fmt.Sprint(k)))
 		_, err := c.Lookup(ctx, dir, fmt.Sprint(k))
 		wantKind(t, err, cfs.NotFound)

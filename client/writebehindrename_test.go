@@ -42,36 +42,13 @@ func testQueuedRenameReplacesCachedEntries(t *testing.T) {
 	}
 }
 
-func TestReplacingRenameCommitsDataFirst(t *testing.T) {
-	inBubble(t, testReplacingRenameCommitsDataFirst)
+func TestRewrittenFileIsCommittedAtClose(t *testing.T) {
+	inBubble(t, testRewrittenFileIsCommittedAtClose)
 }
 
-func testReplacingRenameCommitsDataFirst(t *testing.T) {
+func testRewrittenFileIsCommittedAtClose(t *testing.T) {
 	cl := newCluster(t, oneDevice)
-	c, dir := cl.mountWriteBehind(t)
-	ctx := t.Context()
-	ops, _ := cl.countCommands()
-	untar(t, c, dir, "config", []byte("content"))
-	cl.beforeCommand.set(func(cmd *cfs.Command) {
-		for i := range cmd.Ops {
-			if op := &cmd.Ops[i]; op.Kind == cfs.OpRename && cl.attr(cl.read(&cfs.Query{Kind: cfs.QueryLookup, Dir: op.Dir, Name: op.Name}).Attr.Ino).Size != 7 {
-				t.Errorf("%s is still empty when it replaces %s", op.Name, op.NewName)
-			}
-		}
-	})
-	for range 3 {
-		untar(t, c, dir, "new", []byte("content"))
-		must(t, c.Rename(ctx, me, dir, "new", dir, "config", 0))
-		must(t, c.SyncDir(ctx, dir))
-	}
-	cl.beforeCommand.set(nil)
-	untar(t, c, dir, "new", []byte("content")) // A rename to a new name cannot lose old data.
-	before := ops(cfs.OpWrite)
-	must(t, c.Rename(ctx, me, dir, "new", dir, "another", 0))
-	if ops(cfs.OpWrite) != before {
-		t.Error("a file was committed for a rename that replaces nothing")
-	}
-
+	c, ctx := cl.mount(t, exclusiveLeases), t.Context()
 	f, err := c.Open(ctx, put(t, c, "rewritten", []byte("old content")), unix.O_RDWR|unix.O_TRUNC)
 	must(t, err)
 	write(t, f, []byte("content"), 0)

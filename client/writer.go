@@ -20,7 +20,7 @@ const maxInlineTogether = 64 << 10
 // devices are then probably full of freed shards, which they are about to delete.
 const reservedWait = 10 * time.Second
 
-// put makes the bytes of chunks that were sealed together durable and hands them to the committer.
+// put makes the bytes of chunks that were sealed together durable and starts their commit.
 func (n *inode) put(ks []*chunk) {
 	sess := n.c.sessions.Current()
 	ctx, end := n.c.conn.BeginTrace(optrace.Commit, n.ino)
@@ -34,7 +34,7 @@ func (n *inode) put(ks []*chunk) {
 	n.finishPut(ks, err)
 }
 
-// finishPut hands chunks to the inode's committer, or records their loss.
+// finishPut starts the commit of chunks, or records their loss.
 func (n *inode) finishPut(ks []*chunk, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -43,16 +43,17 @@ func (n *inode) finishPut(ks []*chunk, err error) {
 			k.state = chunkPut
 			return false
 		}
-		n.free(k)
+		n.c.free(k)
 		return true
 	})
 	if len(ks) == 0 {
 		return
 	}
 	if err != nil {
-		n.leaveLocked(func(o *chunk) bool { return slices.Contains(ks, o) }, err)
+		n.removeChunksLocked(func(o *chunk) bool { return slices.Contains(ks, o) }, err)
+		n.movedLocked()
 	}
-	n.kickLocked() // after a failure too: what is put already may have waited for these chunks
+	n.advanceLocked() // after a failure too: what is put already may have waited for these chunks
 }
 
 // stall handles a put that found no space, and reports whether the put is to be retried. Accepted
@@ -64,11 +65,24 @@ func (n *inode) stall(ks []*chunk, report bool) bool {
 	for _, k := range ks {
 		k.settle()
 	}
+	if i := slices.IndexFunc(n.closes, func(c closedData) bool { return c.upTo.seq >= ks[0].seq }); i >= 0 {
+		if overdue := n.c.queue.Stall(n.closes[i].barrier, report); overdue && !n.queued.replaced {
+			n.stopStoringLocked() // An unlink may depend on operations that wait for this data.
+		}
+	}
 	if report {
 		n.stalls++
-		n.movedLocked()
+		n.moved.Notify()
 	}
 	return slices.ContainsFunc(ks, func(k *chunk) bool { return k.state != chunkDropped })
+}
+
+// reportStall makes the flushes fail that wait for a commit behind another file's blocked data.
+func (n *inode) reportStall() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.stalls++
+	n.moved.Notify()
 }
 
 // putInline turns chunks into inline extents, which needs no I/O. It returns false if they have to

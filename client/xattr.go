@@ -6,13 +6,14 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/perm"
 )
 
 // GetXattr returns the value of an extended attribute, or cfs.NoAttr.
 func (c *Client) GetXattr(ctx context.Context, i cfs.Ino, name string) ([]byte, error) {
-	if cfs.CheckXattrName(name) == cfs.KindOK && c.local.hasNoXattrs(i) || name == perm.CapabilityXattr && c.inodes.isUnprivileged(i) {
+	if cfs.CheckXattrName(name) == cfs.KindOK && c.local.hasNoXattrs(i) || name == perm.CapabilityXattr && c.inodes.has(i, coherence.NoPrivileges) {
 		return nil, cfs.E("get xattr", cfs.NoAttr, nil)
 	}
 	v, err := c.cachedValue(ctx, metacache.ValueKey{Ino: i, Kind: cfs.QueryGetXattr, Name: name})

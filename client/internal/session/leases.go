@@ -145,10 +145,9 @@ func (l *Leases) renew(leaseGen uint64, sent int64, lease time.Duration) {
 	l.storeLocked(&next)
 }
 
-// Failing reports whether no recent heartbeat has been confirmed.
-func (l *Leases) Failing() bool {
-	alive := l.state.Load().ExclusiveUntil
-	return alive != 0 && l.Now() > alive-int64(sessionTime-leaseTime)
+// IsLate reports whether no recent heartbeat has been confirmed.
+func (s *LeaseState) IsLate(now int64) bool {
+	return s.ExclusiveUntil != 0 && now > s.ExclusiveUntil-int64(sessionTime-leaseTime)
 }
 
 // takeAcks returns the acknowledgements for the next Watch, and their state.

@@ -77,6 +77,12 @@ func (c *Client) noteFailure(d cfs.DeviceID, err error) {
 // AnyFull reports whether a device is full, according to the map or to a recent Put.
 func (c *Client) AnyFull() bool { return c.maps.Current().anyFull || !c.full.isEmpty() }
 
+// CannotStore reports whether a device is full, or no placement group takes writes.
+func (c *Client) CannotStore() bool {
+	l := c.maps.Current()
+	return c.AnyFull() || len(l.large)+len(l.small)+len(l.detours) == 0
+}
+
 // AnyFailed reports whether a device has failed a request and is not yet known to have recovered.
 func (c *Client) AnyFailed() bool { return c.failed.n.Load() > 0 }
 

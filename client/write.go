@@ -1,0 +1,171 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/coherence"
+	"github.com/claudefs/claudefs/client/internal/session"
+	"github.com/claudefs/claudefs/client/internal/stripeio"
+)
+
+// write adds bytes at a spot. It returns once they are in memory and have space reserved.
+func (n *inode) write(ctx context.Context, p []byte, at *spot) (int, error) {
+	if at.atEnd && !at.ranged {
+		at.tentative = !n.mayBuffer(ctx) // before the lock, because it may ask the leader
+	}
+	how := orderShared
+	if at.atEnd {
+		how = orderAlone
+	}
+	if err := n.order.take(ctx, how); err != nil {
+		return 0, err
+	}
+	defer n.order.Release(how)
+	n.loadAllocation(ctx)
+	if at.atEnd {
+		at.off = n.size()
+	}
+	if at.off > cfs.MaxFileSize || uint64(len(p)) > cfs.MaxFileSize-at.off {
+		return 0, cfs.E("write", cfs.TooLarge, nil)
+	}
+	l := n.c.maps.Current()
+	var spare supplies
+	defer func() {
+		n.c.memory.put(spare.slab)
+		spare.space.Release()
+	}()
+	done := 0
+	for done < len(p) {
+		took, lacks, err := n.fill(p[done:], at, l, &spare)
+		switch done += took; {
+		case lacks.slab > 0:
+			n.c.memory.put(spare.slab)
+			spare.slab, err = n.c.memory.get(ctx, lacks.slab)
+		case lacks.space > 0:
+			spare.space.Release()
+			spare.space, err = n.c.sessions.Reserve(ctx, lacks.space)
+		}
+		if err != nil {
+			return done, err
+		}
+	}
+	return done, nil
+}
+
+// supplies are what a write has obtained, with no lock held, for its next bytes.
+type supplies struct {
+	slab  *slab
+	space session.Reservation
+}
+
+// shortage is the size of the slab or of the reservation that a write must obtain first.
+type shortage struct {
+	slab  int
+	space uint64
+}
+
+// spot is where the next bytes of a write go.
+type spot struct {
+	off   uint64
+	atEnd bool // the handle has O_APPEND
+	moves bool // other clients may append too, so only the commit determines the offset
+	begun bool // some bytes have been copied
+	// ranged is set while range leases cover the write. If it is cleared, the write needs a commit.
+	ranged    bool
+	tentative bool // see chunk.tentative
+	from      Origin
+}
+
+// aimLocked sets the offset of an append. It does so again if the lease has ended while the append
+// waited for memory, because another client may have appended since.
+func (n *inode) aimLocked(at *spot) {
+	if !at.atEnd {
+		return
+	}
+	r := n.rightsLocked()
+	if owned := at.ranged || r.Has(coherence.OwnEnd); !at.begun || !at.moves && !owned {
+		at.off, at.moves = n.sizeLocked(), !owned
+		at.tentative = at.moves && (at.tentative || !r.Has(coherence.CachePages))
+	}
+}
+
+// fill copies the start of p into a chunk and advances at. If spare is not enough for that, it
+// copies nothing and returns what is lacking.
+func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (took int, lacks shortage, err error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	d, sess, limit := &n.dirty, n.c.sessions.Current(), l.StripeBytes()
+	if err := n.fencedLocked(at.from, sess); err != nil {
+		return 0, lacks, err
+	}
+	at.ranged = at.ranged && n.isLeasedLocked(at, len(p)) && d.endsRanged()
+	n.aimLocked(at)
+	off := at.off
+	var k *chunk
+	if at.moves {
+		k = d.chunkAtEnd(off, len(p), limit)
+	} else {
+		k = d.chunkFor(off, off+uint64(len(p)), limit)
+	}
+	if k != nil && at.atEnd && !at.begun && len(p) <= limit && k.n+len(p) > limit {
+		// An append stays in one chunk. Otherwise a recall could let another client's come between its parts.
+		d.fullEnd, k = k.end(), nil
+		n.writeBackLocked(anyChunk, false)
+	}
+	// Data of an earlier session is lost with it, so its chunks take no more.
+	fresh := k == nil || k.sess != sess || k.ranged != at.ranged || k.tentative != at.tentative
+	start, reserved := off, uint64(0)
+	if !fresh {
+		start, reserved = k.off, k.reserved
+	}
+	took = min(len(p), limit-int(off-start))
+	size := int(off-start) + took
+	grows := fresh || k.room(off) < took
+	if lacks.slab = size; fresh && off == d.fullEnd && off > 0 {
+		lacks.slab = limit // a sequential writer will fill the stripe
+	}
+	if grows && (spare.slab == nil || spare.slab.size() < lacks.slab) {
+		return 0, lacks, nil
+	}
+	more := max(l.RawBytes(size), reserved) - reserved // Inline data moves to stripes later.
+	if !n.c.sessions.Cover(&spare.space, sess, more) {
+		return 0, shortage{space: more}, nil
+	}
+	if fresh {
+		k = &chunk{off: off, atEnd: at.moves, tentative: at.tentative, ranged: at.ranged, sess: sess}
+		n.appendChunkLocked(k)
+	} else if grows {
+		copy(spare.slab.b, k.data())
+	}
+	if grows {
+		k.slab, spare.slab = spare.slab, k.slab
+	}
+	k.reserved += more
+	k.fill(p[:took], off)
+	n.allocation.add(off, off+uint64(took))
+	at.off, at.begun = off+uint64(took), true
+	d.wrote(k, cmp.Or(at.from.MtimeNS, d.writeTime(n.attr.CtimeNS)))
+	if k.n >= limit {
+		d.fullEnd = k.end()
+		// Older ones too: commits go in order.
+		n.writeBackLocked(func(o *chunk) bool { return o.seq <= k.seq }, false)
+	}
+	return took, shortage{}, nil
+}
+
+// appendChunkLocked makes k the newest chunk.
+func (n *inode) appendChunkLocked(k *chunk) {
+	d := &n.dirty
+	if open, bytes := d.openChunks(); open >= maxOpenChunks || k.ranged && bytes >= rangedStripes*n.c.maps.Current().StripeBytes() {
+		n.writeBackLocked(anyChunk, false)
+	}
+	if len(d.chunks) == 0 {
+		n.resetAllocationLocked()
+	}
+	d.seq++
+	k.born, k.seq = time.Now(), d.seq
+	d.chunks = append(d.chunks, k)
+}
