@@ -41,6 +41,7 @@ var (
 	progressUnchecked = newAllowance("an added device raised the minimum redundancy, so progress was not checked", 1)
 	usableUnknown     = newAllowance("the second site's usable state was unknown", 5)
 	usableChanged     = newAllowance("a sync began or ended during a failed check of the second site", 4)
+	unlinkOvertook    = newAllowance("an unlink overtook closed data on a cluster that can be full", 2)
 	goroutinesLeaked  = newAllowance("goroutines leaked after a metadata disk was full", 10)
 
 	backupsDeleted  = newAllowance("a drain needed the deletion of backups", 2)

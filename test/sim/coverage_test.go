@@ -21,6 +21,8 @@ const (
 	mappingFollowed   = "a mapping followed another mount's write"
 	readLargeFile     = "read a file of several stripes"
 	crossedGateway    = "read through one front end what another wrote"
+	orderedAfterKill  = "found closed data before the names of a killed mount"
+	orderedSnapshot   = "found closed data before the names in a snapshot"
 )
 
 // rarePaths are log messages that a long search must reach. If it misses one, its faults or
@@ -53,6 +55,8 @@ var rarePaths = []string{
 	mappingFollowed,
 	readLargeFile,
 	crossedGateway,
+	orderedAfterKill,
+	orderedSnapshot,
 
 	"usable during a sync",
 }

@@ -224,14 +224,20 @@ func (t target) splitSites() func() {
 }
 
 // crashClient replaces the fragile mount with a spare one, because a new one could not connect
-// while other faults are active.
+// while other faults are active. The mount's last job checks the order of its commits.
 func (t target) crashClient() func() {
 	if len(t.spare) == 0 {
 		return nil
 	}
-	m := t.fragile.Swap(t.spare[0])
+	m := t.fragile.Load()
+	if j := m.lastJob; j != nil {
+		j.play(true)
+		t.workers.Go(j.mustVerify)
+	} else {
+		m.crash(pick(t.rng, m.machine.Kill, m.machine.CutPower))
+	}
+	t.fragile.Store(t.spare[0])
 	t.spare = t.spare[1:]
-	m.crash(pick(t.rng, m.machine.Kill, m.machine.CutPower))
 	return func() {}
 }
 

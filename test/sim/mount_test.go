@@ -40,6 +40,7 @@ type mount struct {
 	machine *simhost.Machine
 	session cfs.SessionID // the first one
 	crashed atomic.Bool
+	lastJob *orderJob // runs just before the fault "client crash"; may be nil
 }
 
 func (s *site) newMount() *mount { return s.newMountWith(client.Config{}) }
@@ -82,7 +83,8 @@ func (s *site) mountOn(start connector, cfg client.Config) *mount {
 		kernel.OnDiscard = func() { s.allow(discardedAttrs) }
 	}
 	m.kernel = simkernel.New(kernel)
-	s.must(fuse.Simulate(fuse.Config{Client: m.client, Options: fuse.Options{Strict: s.Strict}, Logger: log}, m.kernel))
+	options := fuse.Options{Strict: s.Strict, CommitOnClose: s.CommitOnClose}
+	s.must(fuse.Simulate(fuse.Config{Client: m.client, Options: options, Logger: log}, m.kernel))
 	s.t.Cleanup(m.kernel.Unmount)
 	m.fileSystem = kernelFS{m.kernel}
 	return m

@@ -48,6 +48,7 @@ type plan struct {
 	// returns the cause of an error.
 	Library                 bool          `json:",omitempty"`
 	Strict, OldKernel       bool          `json:",omitempty"`
+	CommitOnClose           bool          `json:",omitempty"`
 	RequestTime, ReplyDelay time.Duration // see simkernel.Config
 	// ExposeKnownFaults disables the allowances that hide faults of the product.
 	ExposeKnownFaults bool `json:",omitempty"`
@@ -134,6 +135,7 @@ func (p *plan) pickMounts(rng *rand.Rand) {
 	p.ClientMemory = pick[int64](rng, smallClient, largeClient)
 	p.WriteBehind, p.Strict, p.OldKernel = rng.IntN(4) > 0, rng.IntN(10) == 0, rng.IntN(6) == 0
 	p.ReplyDelay = pick(rng, 0, 300*time.Microsecond, 4*time.Millisecond, 4*time.Millisecond)
+	p.CommitOnClose = rng.IntN(12) == 0
 	if p.Library = rng.IntN(10) == 0; p.Library {
 		p.leaveOut("mappings")
 	}

@@ -37,6 +37,7 @@ var workloads = map[string]workload{
 	"races":            startRaces,
 	"permissions":      startPermissions,
 	"publish":          startPublish,
+	"order":            startOrder,
 	"ranges":           startRanges,
 	"packs":            startPacks,
 	"shared directory": startSharedDir,
@@ -125,6 +126,7 @@ func (r *run) execute() {
 	r.checkTrees()
 	if s := pick(r.rng, r.sites...); r.Lasting != "" && !r.t.Failed() {
 		s.checkLastingFault(r.Lasting)
+		r.workers.Wait()
 		r.settle()
 	}
 	for _, s := range r.sites {
@@ -162,6 +164,9 @@ func (r *run) underFaults() {
 	ctx, stop := context.WithCancel(r.t.Context())
 	defer r.workers.Wait()
 	defer stop()
+	for _, s := range r.sites {
+		s.prepareCrashes()
+	}
 	for _, name := range r.PairWorkloads {
 		r.checks = append(r.checks, pairWorkloads[name](ctx, r))
 	}

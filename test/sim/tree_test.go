@@ -47,6 +47,9 @@ func (t tree) readEntry(ctx context.Context, m *mount, e entry, path string) err
 	if a.IsDir() {
 		return t.read(ctx, m, a.Ino, path)
 	}
+	if !a.IsRegular() {
+		return nil
+	}
 	data, err := m.readFile(ctx, e.dir, e.name)
 	t[path] += fmt.Sprintf(", mtime %d, %d bytes, CRC %08x", a.MtimeNS, a.Size, crc32.ChecksumIEEE(data))
 	return err

@@ -148,12 +148,19 @@ func (f *File) Close(ctx context.Context) error {
 	return f.run(ctx, func(t *thread) error {
 		f.closed = true
 		defer f.unref(t)
-		if f.open.OpenFlags&gofuse.FOPEN_NOFLUSH != 0 {
-			return nil
-		}
-		return t.request("FLUSH", f.inode.id, func(h gofuse.InHeader) gofuse.Status {
-			return t.fs.Flush(t.killed, &gofuse.FlushIn{InHeader: h, Fh: f.open.Fh, LockOwner: f.owner})
-		})
+		return f.flush(t)
+	})
+}
+
+// CloseDuplicate is dup(2), and close(2) of the new descriptor. The file stays open.
+func (f *File) CloseDuplicate(ctx context.Context) error { return f.run(ctx, f.flush) }
+
+func (f *File) flush(t *thread) error {
+	if f.open.OpenFlags&gofuse.FOPEN_NOFLUSH != 0 {
+		return nil
+	}
+	return t.request("FLUSH", f.inode.id, func(h gofuse.InHeader) gofuse.Status {
+		return t.fs.Flush(t.killed, &gofuse.FlushIn{InHeader: h, Fh: f.open.Fh, LockOwner: f.owner})
 	})
 }
 
