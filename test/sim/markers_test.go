@@ -44,10 +44,12 @@ func startMarkers(ctx context.Context, r *run) func(*mount) {
 	check := func(ctx context.Context, m *mount) {
 		m.checkUsable(ctx, w.writer.site, markersDir, func(dir cfs.Ino) error { return checkMarkers(ctx, m, dir) })
 	}
+	marked := w.round
 	r.repeat(ctx, time.Second, func(ctx context.Context, rng *rand.Rand) {
 		err := w.advance(ctx)
 		if err == nil {
-			err = w.marker.Unlink(ctx, root, w.dir, markerName(w.round-1))
+			err = w.marker.Unlink(ctx, root, w.dir, markerName(marked))
+			marked = w.round
 		}
 		r.note(w.marker, err, "mark round %d", w.round)
 		time.Sleep(time.Duration(rng.Int64N(int64(50 * time.Millisecond)))) // The changes are in flight.
