@@ -18,7 +18,7 @@ import (
 const directWait = 5 * time.Millisecond
 
 // commit is a commit of an inode, which has at most one at a time. Under the exclusive lease it
-// goes through the queue. Otherwise it may wait for another client's range lease, and is sent alone.
+// goes through the queue. Otherwise it may wait for another client's lease, and is sent alone.
 type commit struct {
 	commitqueue.Entry
 	n            *inode

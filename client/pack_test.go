@@ -50,7 +50,7 @@ func TestSmallFilesArePackedAndRepacked(t *testing.T) {
 		}
 		var kept []cfs.Ino
 		for i := range files {
-			if checkIn(t, other, dir, fmt.Sprint(i), sample(i)); i%3 == 0 { // More than half of each stripe stays.
+			if checkIn(t, other, dir, fmt.Sprint(i), sample(i)); i%3 == 0 { // Most of each stripe stays.
 				must(t, c.Unlink(t.Context(), me, dir, fmt.Sprint(i)))
 			} else {
 				kept = append(kept, inos[i])

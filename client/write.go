@@ -111,7 +111,7 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 		k = d.chunkFor(off, off+uint64(len(p)), limit)
 	}
 	if k != nil && at.atEnd && !at.begun && len(p) <= limit && k.n+len(p) > limit {
-		// An append stays in one chunk. Otherwise a recall could let another client's come between its parts.
+		// An append stays in one chunk, or a recall could let another client's come between its parts.
 		d.fullEnd, k = k.end(), nil
 		n.writeBackLocked(anyChunk, false)
 	}
