@@ -24,9 +24,11 @@ type closedData struct {
 // closeData handles a close of the file. If that has the right to, it returns before the commit.
 func (n *inode) closeData(ctx context.Context) error {
 	if !n.has(coherence.BufferClose) {
-		err := n.sync(ctx)
+		err := n.flush(ctx)
 		if err != nil {
 			n.markClosed()
+		} else if !n.has(coherence.CloseBeforeName) {
+			err = n.c.queue.Await(ctx, n.ino)
 		}
 		return err
 	}

@@ -3,8 +3,6 @@ package client_test
 import (
 	"context"
 	"fmt"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,10 +12,8 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/wire"
-	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // committed returns the attributes that the cluster has for a name, without recalling a lease.
@@ -104,62 +100,6 @@ func TestUnclosedDataHoldsUpNothing(t *testing.T) {
 			t.Errorf("the closed file has %d bytes, and the open one %d", moved.Size, open.Size)
 		}
 		must(t, f.Close(t.Context()))
-	})
-}
-
-// blockedQueue returns a client whose rename of "tmp" to "new" waits for full devices. The files
-// "old" in dir and in the root are committed.
-func blockedQueue(t *testing.T) (cl *cluster, c *client.Client, dir cfs.Ino) {
-	cl = newCluster(t, oneDevice)
-	c, dir = cl.mountWriteBehind(t)
-	untar(t, c, dir, "old", []byte("content"))
-	untar(t, c, cfs.RootIno, "old", []byte("content"))
-	must(t, c.SyncAll(t.Context()))
-	untar(t, c, dir, "tmp", randomBytes(1, 100_000))
-	must(t, c.Rename(t.Context(), me, dir, "tmp", dir, "new", 0))
-	cl.setFull(true)
-	testkit.Eventually(t, "a full device", client.Stripeio(c).AnyFull)
-	return cl, c, dir
-}
-
-func TestUnlinksOvertakeOnFullDevices(t *testing.T) { inBubble(t, testUnlinksOvertakeOnFullDevices) }
-
-func testUnlinksOvertakeOnFullDevices(t *testing.T) {
-	cl, c, dir := blockedQueue(t)
-	ctx, start := t.Context(), time.Now()
-	must(t, c.Unlink(ctx, me, dir, "old"))
-	if _, err := c.Statfs(ctx); err != nil || time.Since(start) > time.Second || cl.committed(dir, "old").Ino == 0 {
-		t.Errorf("after %v: statfs returned %v, and the queued unlink left %+v", time.Since(start), err, cl.committed(dir, "old"))
-	}
-	must(t, c.Unlink(ctx, me, cfs.RootIno, "old"))
-	if took := time.Since(start); took < client.OvertakeAfter-time.Second || took > 2*client.OvertakeAfter {
-		t.Errorf("the direct unlink took %v", took)
-	}
-	testkit.Eventually(t, "the queued unlink", func() bool { return cl.committed(dir, "old").Ino == 0 })
-	_, err := mkfile(ctx, c, dir, "marker")
-	wantKind(t, err, cfs.NoSpace)
-	wantKind(t, c.SyncDir(ctx, dir), cfs.NoSpace)
-	if cl.committed(dir, "new").Ino != 0 {
-		t.Error("the rename has overtaken its data")
-	}
-	testkit.Eventually(t, "the event", func() bool {
-		var reply wirepb.MonitorReply
-		cl.call(wire.OpMonitor, &wirepb.Monitor{}, &reply)
-		return slices.ContainsFunc(reply.Events, func(e *wirepb.Event) bool { return strings.Contains(e.Text, "removes files before") })
-	})
-	cl.setFull(false)
-	checkIn(t, cl.mount(t), dir, "new", randomBytes(1, 100_000))
-}
-
-func TestDeletingBlockedFileFreesTheQueue(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		cl, c, dir := blockedQueue(t)
-		must(t, c.Unlink(t.Context(), me, dir, "new"))
-		time.Sleep(2 * client.OvertakeAfter)
-		must(t, c.SyncAll(t.Context()))
-		if got := names(t, cl.mount(t), dir); !slices.Equal(got, []string{"old"}) {
-			t.Errorf("the directory has %q", got)
-		}
 	})
 }
 

@@ -112,6 +112,7 @@ func (n *inode) sendLocked(w *commit) {
 func (n *inode) queueLocked(w *commit) {
 	c := n.c
 	if w.leased {
+		g := c.local.grant(w.Session) // before the command can be sent
 		barriers, covered := n.barriersLocked(w)
 		ok := c.queue.Commit(&w.Entry, barriers, covered)
 		if !ok && w.returnsLease && len(w.Ops) > 1 { // The next commit returns the lease.
@@ -119,7 +120,7 @@ func (n *inode) queueLocked(w *commit) {
 			ok = c.queue.Commit(&w.Entry, barriers, covered)
 		}
 		if ok {
-			if w.change = c.cache.Begin(c.local.grant(w.Session), w.Ops, nil); n.waiters > 0 {
+			if w.change = c.cache.Begin(g, w.Ops, nil); n.waiters > 0 {
 				n.expediteLocked()
 			}
 			return

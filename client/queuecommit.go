@@ -13,13 +13,14 @@ func newCommitQueue(c *Client) *commitqueue.Queue {
 	return commitqueue.New(commitqueue.Config{
 		Delay:          func() time.Duration { return c.commitDelay(time.Duration(c.queueDelay.Load())) },
 		EnoughBytes:    func() int64 { return int64(c.maps.Current().StripeBytes()) * 3 / 4 },
+		MetadataFull:   c.sessions.MetadataFull.Load,
 		MaxClosedBytes: c.cfg.InFlightBytes,
 		Start:          c.startClosed,
 		Send:           func(b *commitqueue.Batch) { c.wg.Go(func() { c.sendBatch(b) }) },
 		Blocked:        func(e *commitqueue.Entry) { e.Value.(*commit).n.reportStall() },
 		Overtook: func() {
 			if !c.overtaking.isSet() {
-				c.log.Warn("removing files before closed data is stored, because the devices are full")
+				c.log.Warn("removing files before closed data is stored, because the cluster is full")
 			}
 			c.overtaking.set(commitqueue.OvertakeAfter) // Several heartbeats report it.
 		},

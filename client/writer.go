@@ -36,6 +36,9 @@ func (n *inode) put(ks []*chunk) {
 
 // finishPut starts the commit of chunks, or records their loss.
 func (n *inode) finishPut(ks []*chunk, err error) {
+	if err != nil {
+		defer n.c.inodes.settle(n)
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	ks = slices.DeleteFunc(ks, func(k *chunk) bool {
@@ -65,7 +68,10 @@ func (n *inode) stall(ks []*chunk, report bool) bool {
 	for _, k := range ks {
 		k.settle()
 	}
-	if i := slices.IndexFunc(n.closes, func(c closedData) bool { return c.upTo.seq >= ks[0].seq }); i >= 0 {
+	blocked := func(c closedData) bool { // Deferred attributes wait for the chunks before the newest.
+		return c.upTo.seq >= ks[0].seq || c.upTo.changes > n.dirty.changesDone && n.dirty.pendingSeq >= ks[0].seq
+	}
+	if i := slices.IndexFunc(n.closes, blocked); i >= 0 {
 		if overdue := n.c.queue.Stall(n.closes[i].barrier, report); overdue && !n.queued.replaced {
 			n.stopStoringLocked() // An unlink may depend on operations that wait for this data.
 		}

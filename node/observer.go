@@ -61,7 +61,7 @@ func (o *observer) Elected(term uint64) {
 // Heartbeat implements raftmeta.Observer.
 func (o *observer) Heartbeat(m *wirepb.Heartbeat, from *wire.Peer) {
 	if o.clients.Heartbeat(m, from, time.Now()) {
-		o.history.Add(wire.EventFailure, "client %q removes files before it has stored earlier closed ones, because the devices are full", from.Name)
+		o.history.Add(wire.EventFailure, "client %q removes files before it has stored earlier closed ones, because the cluster is full", from.Name)
 	}
 }
 

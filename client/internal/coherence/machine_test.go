@@ -25,7 +25,7 @@ func (a Action) String() string {
 
 func (r Rights) String() string {
 	return bitNames(uint16(r), "OwnAttrs NoPrivileges GrantTTL BufferAttrs BufferNames OwnContent OwnEnd CachePages "+
-		"KeepPages BufferWrites LeaseRanges BufferRanges BufferClose LocalLocks")
+		"KeepPages BufferWrites LeaseRanges BufferRanges BufferClose CloseBeforeName LocalLocks")
 }
 
 func bitNames(bits uint16, names string) string {

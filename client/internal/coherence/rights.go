@@ -14,14 +14,15 @@ const (
 	BufferNames                     // so may a change of its entries, or its removal
 
 	// Rights on content.
-	OwnContent   // the size and extents in memory are current
-	OwnEnd       // no other client can append
-	CachePages   // a new handle may use the front end's page cache
-	KeepPages    // no other client is known to write
-	BufferWrites // a write may return before its commit
-	LeaseRanges  // a write may ask for a range lease
-	BufferRanges // a write that range leases cover may return before its commit
-	BufferClose  // a close may return before the commit
+	OwnContent      // the size and extents in memory are current
+	OwnEnd          // no other client can append
+	CachePages      // a new handle may use the front end's page cache
+	KeepPages       // no other client is known to write
+	BufferWrites    // a write may return before its commit
+	LeaseRanges     // a write may ask for a range lease
+	BufferRanges    // a write that range leases cover may return before its commit
+	BufferClose     // a close may return before the commit
+	CloseBeforeName // a close need not wait for the queued changes of its names
 
 	// Rights on locks.
 	LocalLocks // locks are granted without a request
@@ -47,15 +48,19 @@ type Conditions struct {
 	ReadOnly     bool // the site or the grant refuses changes to the inode
 	Syncing      bool // a snapshot or backup is about to be taken
 	CannotStore  bool // devices are full, or too few are up
-	MetadataFull bool // the leader refuses new names
+	MetadataFull bool // the leader refuses new names, and soon any commit
 }
 
 // Rights returns what the client may do now.
 func (m *Machine) Rights(c *Conditions) Rights {
+	// No later call reports on a close, so it must wait for a commit that may fail.
+	r := when(!c.HeartbeatsLate && !c.ReadOnly, CloseBeforeName)
 	if m.leaseState.IsExclusive() && m.lease.Session == c.Session {
-		return m.exclusiveRights(c)
+		// A snapshot must contain the files that were closed before another client acted on that.
+		certain := r.Has(CloseBeforeName) && !c.CannotStore && !c.MetadataFull && !c.Syncing
+		return r | when(certain, BufferClose) | m.exclusiveRights(c)
 	}
-	r := GrantTTL
+	r |= GrantTTL
 	switch m.sharing {
 	case Immutable:
 		return r | CachePages | KeepPages | LocalLocks
@@ -72,9 +77,6 @@ func (m *Machine) Rights(c *Conditions) Rights {
 func (m *Machine) exclusiveRights(c *Conditions) Rights {
 	// Writes are buffered even while the session is in doubt, because close or fsync reports a loss.
 	r := OwnEnd | CachePages | KeepPages | BufferWrites | when(m.leaseState == Exclusive, GrantTTL)
-	// No later call reports on a close, so its commit must be certain. A snapshot must also contain
-	// the files that were closed before another client acted on that.
-	r |= when(!c.HeartbeatsLate && !c.ReadOnly && !c.CannotStore && !c.Syncing, BufferClose)
 	if !c.SessionValid || c.OutcomeUnknown {
 		return r
 	}

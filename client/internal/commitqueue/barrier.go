@@ -12,7 +12,7 @@ import (
 const (
 	// OvertakeAfter is how long full devices may block closed data before removals go ahead of it.
 	OvertakeAfter = 10 * time.Second
-	// maxLag is the age of the oldest entry above which Throttle waits.
+	// maxLag is the age of the oldest entry at which the queue takes no more closed data or names.
 	maxLag = time.Second
 )
 
@@ -48,6 +48,7 @@ type closedData struct {
 	risks          [NeedsOthers + 1]int // barriers of each kind; a blocked one is also MayBlock
 	stalls         uint64               // reports that full devices block the first entry
 	stallsNotified uint64
+	nextPoll       time.Time // of a queue that lags
 }
 
 // Close queues a barrier for the dirty data of a file. The caller must call Release.
@@ -109,7 +110,7 @@ func (q *Queue) Release(b *Barrier, lost error) {
 	if b.entry.state = finished; lost != nil {
 		q.failAfterLocked(b.entry.num, cfs.Errorf("commit", cfs.IO, "the data of a file that was closed earlier was lost: %w", lost))
 	}
-	if q.trimLocked(); len(q.order) > 0 && q.order[0].num <= q.due {
+	if q.trimLocked(); len(q.commits) > 0 || len(q.order) > 0 && q.order[0].num <= q.due {
 		ctxsync.Signal(q.wake)
 	}
 }
@@ -150,13 +151,40 @@ func (b *Barrier) isOverdue() bool {
 	return b != nil && !b.full.IsZero() && time.Since(b.full) >= OvertakeAfter
 }
 
+// lagsBy reports whether the oldest entry in the order has waited for d.
+func (q *Queue) lagsBy(d time.Duration) bool {
+	return len(q.order) > 0 && time.Since(q.order[0].added) >= d
+}
+
+// pollLocked wakes the waiters of a queue that lags, and reports a full metadata disk to them. It
+// returns the time of the next poll, or the zero time.
+func (q *Queue) pollLocked(now time.Time) time.Time {
+	switch {
+	case len(q.order) == 0 || q.order[0].num > q.due:
+		return time.Time{}
+	case !q.lagsBy(maxLag):
+		return q.order[0].added.Add(maxLag)
+	case !now.Before(q.nextPoll):
+		if q.nextPoll = now.Add(maxLag); q.cfg.MetadataFull() {
+			q.stalls++
+		}
+		q.moved.Notify()
+	}
+	return q.nextPoll
+}
+
+// mayOvertakeLocked reports whether full devices or metadata disks have blocked the queue for long.
+func (q *Queue) mayOvertakeLocked() bool {
+	return q.lagsBy(OvertakeAfter) && (q.order[0].barrier.isOverdue() || q.cfg.MetadataFull())
+}
+
 // Throttle waits while so much is queued that a recall or an fsync would take long. The caller has
 // just closed a file.
 func (q *Queue) Throttle(ctx context.Context) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.waitLocked(ctx, true, func() bool {
-		if len(q.order) == 0 || q.closedBytes <= q.cfg.MaxClosedBytes && len(q.order) < maxQueued && time.Since(q.order[0].added) < maxLag {
+		if q.closedBytes <= q.cfg.MaxClosedBytes && len(q.order) < maxQueued && !q.lagsBy(maxLag) {
 			return true
 		}
 		q.makeDueLocked(q.next)
@@ -169,7 +197,7 @@ func (q *Queue) Throttle(ctx context.Context) error {
 func (q *Queue) overtakeLocked(b *Batch) (overtook bool) {
 	inodes, names := map[cfs.Ino]bool{}, map[cfs.Link]bool{}
 	for _, e := range q.order {
-		if e.state != waiting || e.kind == kindBarrier {
+		if e.state == finished || e.kind == kindBarrier || e.state == inFlight && e.removes() {
 			continue
 		}
 		op := &e.Ops[0]
@@ -184,7 +212,8 @@ func (q *Queue) overtakeLocked(b *Batch) (overtook bool) {
 				return overtook
 			}
 			b.overtakes, overtook = true, true
-		case e.removes() && q.busy[victim] == nil:
+		case e.removes() && (stuck || op.Kind != cfs.OpRmdir || q.busy[victim] == nil):
+			// An rmdir follows the removals of its entries that are in flight.
 			if e.state = finished; stuck {
 				e.err = errBlocked()
 			} else {
@@ -207,10 +236,13 @@ func (q *Queue) dropFinishedLocked() {
 			q.indexLocked(e)
 		}
 	}
+	for _, e := range slices.Concat(q.commits, q.lazy) {
+		e.after = min(e.after, q.last[e.Inodes[0]].any)
+	}
 	q.changes.Store(changes)
 	q.trimLocked()
 }
 
 func errBlocked() error {
-	return cfs.Errorf("commit", cfs.NoSpace, "the devices are full, and a file that was closed earlier must be stored first")
+	return cfs.Errorf("commit", cfs.NoSpace, "the cluster is full, and a file that was closed earlier must be stored first")
 }

@@ -21,13 +21,14 @@ const (
 	commitDelay = 5 * time.Millisecond
 )
 
-// Config connects a Queue to its client. The functions are called with no lock held, except Delay
-// and EnoughBytes.
+// Config connects a Queue to its client. The queue is locked during the functions that have results.
 type Config struct {
 	// Delay returns the deadline of changes and barriers, from when they are queued.
 	Delay func() time.Duration
 	// EnoughBytes returns the size of closed data that is written before its deadline.
 	EnoughBytes func() int64
+	// MetadataFull reports whether the leader is short of disk space, and so may refuse any commit.
+	MetadataFull func() bool
 	// MaxClosedBytes is the size of closed data above which Throttle waits.
 	MaxClosedBytes int64
 
@@ -79,8 +80,12 @@ const (
 	finished
 )
 
-// lastChange has the numbers of an inode's last change, and of the last that is not its rename.
-type lastChange struct{ any, content uint64 }
+// lastChange has the numbers of an inode's last changes.
+type lastChange struct {
+	any     uint64
+	own     uint64 // other than to its entries
+	content uint64 // other than to its entries or its name
+}
 
 // Queue is a client's commit queue. Its methods may be called from any goroutine.
 type Queue struct {
@@ -125,7 +130,7 @@ func (q *Queue) Push(e *Entry, apply func() bool) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	// A removal waits for full devices for a limited time only.
-	risky := q.risks[NeedsOthers] > 0 || q.risks[MayBlock] > 0 && !e.removes()
+	risky := q.risks[NeedsOthers] > 0 || (q.risks[MayBlock] > 0 || q.lagsBy(maxLag) && q.order[0].barrier != nil) && !e.removes()
 	if risky || q.closed || q.failing > 0 || len(q.order) >= 2*maxQueued || q.directAny > 0 || e.anyInode(q.isDirect) || !apply() {
 		return false
 	}
@@ -153,12 +158,15 @@ func (q *Queue) appendLocked(e *Entry, k kind) {
 }
 
 func (q *Queue) indexLocked(e *Entry) {
-	for _, i := range e.Inodes {
-		q.last[i] = lastChange{e.num, e.num}
-	}
-	if e.Renamed != 0 {
-		q.last[e.Renamed] = lastChange{e.num, q.last[e.Renamed].content}
-	}
+	e.forEachInode(func(i cfs.Ino) {
+		l, op := q.last[i], &e.Ops[0]
+		if l.any = e.num; i != op.Dir && i != op.NewDir {
+			if l.own = e.num; i != e.Renamed {
+				l.content = e.num
+			}
+		}
+		q.last[i] = l
+	})
 }
 
 // makeDueLocked ends the delay of the entries in order up to num.

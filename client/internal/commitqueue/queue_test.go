@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -46,6 +47,8 @@ type script struct {
 	commits  map[string]*Entry
 	cancel   context.CancelFunc
 
+	metadataFull atomic.Bool
+
 	mu      sync.Mutex
 	out     strings.Builder
 	batches []*Batch // in flight
@@ -59,6 +62,7 @@ func newScript(t *testing.T) *script {
 	s.q = New(Config{
 		Delay:          func() time.Duration { return 50 * time.Millisecond },
 		EnoughBytes:    func() int64 { return 100 },
+		MetadataFull:   s.metadataFull.Load,
 		MaxClosedBytes: 1000,
 		Start: func(barriers []*Barrier) {
 			for _, b := range barriers {
@@ -189,6 +193,10 @@ func (s *script) step(words []string) {
 		s.release(name, errors.New("lost"))
 	case "full":
 		s.q.Stall(s.barriers[name][0], true)
+	case "metadata-full":
+		s.metadataFull.Store(true)
+	case "statfs":
+		s.call(words, func(ctx context.Context) error { return s.q.AwaitQuery(ctx, &cfs.Query{Kind: cfs.QueryStatfs}) })
 	case "progress":
 		s.q.Resize(s.barriers[name][0], int64(number()))
 	case "throttle":

@@ -96,13 +96,14 @@ func (q *Queue) dispatch() (next time.Time, idle bool) {
 	if len(q.lazy) > 0 && !now.Before(q.commitDeadline) {
 		q.commitLazyLocked()
 	}
+	poll := q.pollLocked(now)
 	if barriers := q.startLocked(); len(barriers) > 0 {
 		unlocked(func() { q.cfg.Start(barriers) })
 	}
 	for _, e := range q.blockedLocked() {
 		unlocked(func() { q.cfg.Blocked(e) })
 	}
-	for q.held == 0 && q.inFlight < maxInFlight || q.closed {
+	for q.held == 0 || q.closed {
 		b, overtook := q.takeLocked(now)
 		if overtook {
 			unlocked(q.cfg.Overtook)
@@ -112,7 +113,7 @@ func (q *Queue) dispatch() (next time.Time, idle bool) {
 		}
 		unlocked(func() { q.cfg.Send(b) })
 	}
-	for _, t := range [...]time.Time{q.deadline, q.commitDeadline, q.rejoinLocked(now)} {
+	for _, t := range [...]time.Time{q.deadline, q.commitDeadline, q.rejoinLocked(now), poll} {
 		if !t.IsZero() && (next.IsZero() || t.Before(next)) {
 			next = t
 		}
@@ -122,6 +123,9 @@ func (q *Queue) dispatch() (next time.Time, idle bool) {
 
 // startLocked returns the barriers to start. They all start with the first, to share stripes.
 func (q *Queue) startLocked() (barriers []*Barrier) {
+	for len(q.unstarted) > 0 && q.unstarted[0].entry.state == finished {
+		q.unstarted = q.unstarted[1:]
+	}
 	if len(q.unstarted) == 0 || q.unstarted[0].entry.num > q.due {
 		return nil
 	}
@@ -150,7 +154,8 @@ func (q *Queue) takeLocked(now time.Time) (b *Batch, overtook bool) {
 		return q.takeAllLocked(b), false
 	}
 	through := q.done // the entries up to here are finished or in b
-	if q.rejoinLocked(now).IsZero() {
+	room := q.inFlight < maxInFlight
+	if room && q.rejoinLocked(now).IsZero() {
 		for _, e := range q.order {
 			if e.num > q.due || !q.passLocked(b, e) {
 				break
@@ -158,11 +163,11 @@ func (q *Queue) takeLocked(now time.Time) (b *Batch, overtook bool) {
 			through = e.num
 		}
 	}
-	if len(q.order) > 0 && q.order[0].barrier.isOverdue() && through == q.done {
+	if through == q.done && q.mayOvertakeLocked() {
 		overtook = q.overtakeLocked(b)
 	}
 	for _, e := range q.commits {
-		if e.state == waiting && e.after <= through && !q.addLocked(b, e) && b.full {
+		if !room || e.state == waiting && e.after <= through && !q.addLocked(b, e) && b.full {
 			break
 		}
 	}

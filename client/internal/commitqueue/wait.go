@@ -40,7 +40,7 @@ func (q *Queue) Admit(ctx context.Context, d Direct) (leave func(), err error) {
 		return e.state != finished && (e.barrier == nil || !d.Deletes || e.barrier.ino != d.Victim)
 	}
 	if !slices.ContainsFunc(d.Ops, changesName) {
-		err = q.awaitLocked(ctx, q.lastLocked(d.Inodes...))
+		err = q.awaitLocked(ctx, false, func() uint64 { return q.lastLocked(d.Inodes...) })
 	} else if slices.ContainsFunc(q.order, holdsUp) {
 		err = q.passGateLocked(ctx, &Entry{Ops: d.Ops, Victim: d.Victim})
 	}
@@ -76,21 +76,21 @@ func (q *Queue) passGateLocked(ctx context.Context, gate *Entry) error {
 	return gate.err
 }
 
-// Await waits for the changes to an inode.
+// Await waits for the changes to an inode. Like AwaitAll, it fails if the cluster is full.
 func (q *Queue) Await(ctx context.Context, i cfs.Ino) error {
 	if !q.HasChanges() {
 		return nil
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.awaitLocked(ctx, q.last[i].any)
+	return q.awaitLocked(ctx, true, func() uint64 { return q.last[i].any })
 }
 
 // AwaitAll waits for all changes and barriers.
 func (q *Queue) AwaitAll(ctx context.Context) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.awaitLocked(ctx, q.next)
+	return q.awaitLocked(ctx, true, func() uint64 { return q.next })
 }
 
 // AwaitQuery waits for the changes that could affect a query's answer.
@@ -100,21 +100,22 @@ func (q *Queue) AwaitQuery(ctx context.Context, query *cfs.Query) error {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	switch query.Kind {
-	case cfs.QueryExtents:
-		return q.awaitLocked(ctx, q.last[query.Ino].content)
-	case cfs.QueryLookup:
-		return q.awaitLocked(ctx, q.lastForLookupLocked(query.Dir, query.Name))
-	case cfs.QueryStatfs: // It must keep working when the devices are full.
-		if q.risks[MayBlock] > 0 {
-			return nil
+	return q.awaitLocked(ctx, false, func() uint64 {
+		switch query.Kind {
+		case cfs.QueryExtents:
+			return q.last[query.Ino].content
+		case cfs.QueryGetXattr, cfs.QueryListXattr:
+			return q.last[query.Ino].own
+		case cfs.QueryLookup:
+			return q.lastForLookupLocked(query.Dir, query.Name)
+		case cfs.QueryStatfs: // It must work while data cannot be stored. Only quotas need exact counts.
+			if q.risks[MayBlock] > 0 || !query.WithAttrs && q.lagsBy(maxLag) {
+				return 0
+			}
+			return q.newestName
 		}
-		if err := q.awaitLocked(ctx, q.newestName); cfs.KindOf(err) != cfs.NoSpace {
-			return err
-		}
-		return nil
-	}
-	return q.awaitLocked(ctx, q.lastLocked(query.Ino, query.Dir))
+		return q.lastLocked(query.Ino, query.Dir)
+	})
 }
 
 // AwaitRoom waits until the queue is not full.
@@ -148,10 +149,12 @@ func (q *Queue) lastForLookupLocked(dir cfs.Ino, name string) uint64 {
 	return 0
 }
 
-func (q *Queue) awaitLocked(ctx context.Context, num uint64) error {
+// awaitLocked waits for the entries up to last(). That number falls if its entry overtakes others.
+func (q *Queue) awaitLocked(ctx context.Context, failIfFull bool, last func() uint64) error {
+	num := last()
 	q.countWaiterLocked(num)
 	q.makeDueLocked(num)
-	return q.waitLocked(ctx, true, func() bool { return q.done >= num })
+	return q.waitLocked(ctx, failIfFull, func() bool { return q.done >= num || (q.lagsBy(maxLag) || q.risks[MayBlock] > 0) && q.done >= last() })
 }
 
 // waitLocked waits until ready returns true, and unlocks the queue meanwhile. If failIfFull is set,
