@@ -43,7 +43,7 @@ type inode struct {
 	commit     *commit         // the one that is queued or in flight, or nil
 	closes     []closedData    // oldest first
 	waiters    int             // for a commit
-	stalls     uint64          // reports that full devices block its commit
+	stalls     uint64          // how often a full cluster has blocked its commit
 	moved      notify.Notifier // fires when dirty data leaves, or the exclusive lease ends
 	returning  leaseReturn
 	shares     shareRecalls

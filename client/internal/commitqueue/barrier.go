@@ -46,7 +46,7 @@ type closedData struct {
 	unstartedBytes int64
 	closedBytes    int64
 	risks          [NeedsOthers + 1]int // barriers of each kind; a blocked one is also MayBlock
-	stalls         uint64               // reports that full devices block the first entry
+	stalls         uint64               // how often a full cluster has blocked the first entry
 	stallsNotified uint64
 	nextPoll       time.Time // of a queue that lags
 }

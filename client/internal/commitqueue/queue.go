@@ -36,9 +36,9 @@ type Config struct {
 	Start func([]*Barrier)
 	// Send starts a goroutine that sends a batch, and then calls its Finish method.
 	Send func(*Batch)
-	// Blocked reports that full devices block a dependency of a commit.
+	// Blocked is called when a full cluster blocks a dependency of a commit.
 	Blocked func(*Entry)
-	// Overtook reports that a removal has gone ahead of closed data.
+	// Overtook is called when a removal has gone ahead of closed data.
 	Overtook func()
 }
 
