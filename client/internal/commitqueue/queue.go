@@ -21,7 +21,7 @@ const (
 	commitDelay = 5 * time.Millisecond
 )
 
-// Config connects a Queue to its client. The queue is locked during the functions that have results.
+// Config connects a Queue to its client. The queue is locked while a function with a result runs.
 type Config struct {
 	// Delay returns the deadline of changes and barriers, from when they are queued.
 	Delay func() time.Duration
