@@ -18,8 +18,6 @@ const (
 	LogNotSynced = "log-not-synced"
 	// RenameRace makes a client trust the cached source of a rename after its lease was recalled.
 	RenameRace = "rename-race"
-	// NamesOvertakeData makes a client commit queued names without the data of closed files.
-	NamesOvertakeData = "names-overtake-data"
 	// RangeIgnored answers reads without recalling other sessions' range leases.
 	RangeIgnored = "range-ignored"
 	// AttrsKept acknowledges a recall without invalidating the kernel's attributes of a closed file.

@@ -9,7 +9,6 @@ import (
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/internal/invariants"
-	"github.com/claudefs/claudefs/internal/planted"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -182,8 +181,6 @@ func (q *Queue) passLocked(b *Batch, e *Entry) bool {
 		return true
 	case e.kind == kindChange:
 		return e.state == waiting && q.addLocked(b, e)
-	case planted.Is(planted.NamesOvertakeData):
-		return true
 	}
 	c := e.barrier.cover
 	return c != nil && (c.state == waiting && q.addLocked(b, c) || c.state == inFlight && q.busy[c.Inodes[0]] == b)
