@@ -93,8 +93,9 @@ func New(ctx context.Context, cfg Config) *Client {
 	c := &Client{
 		ReadTimeout: DefaultReadTimeout, SpaceTimeout: DefaultSpaceTimeout,
 		cfg: cfg, maps: cfg.Maps, stats: cfg.Stats, log: cfg.Logger,
-		hedging: newHedging(), cache: stripeCache{limit: cfg.CacheBytes}, reports: newReports(),
-		keys: keyCache{fetching: make(chan struct{}, 1)}, links: links{suspects: map[cfs.NodeID]bool{}},
+		hedging: newHedging(), reports: newReports(),
+		cache: stripeCache{limit: cfg.CacheBytes, agedAt: time.Now()},
+		keys:  keyCache{fetching: make(chan struct{}, 1)}, links: links{suspects: map[cfs.NodeID]bool{}},
 	}
 	c.retries.add(maxBudgetBytes) // A dead node fails all puts in flight.
 	if c.stats == nil {

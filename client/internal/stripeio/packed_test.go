@@ -111,8 +111,11 @@ func TestShuffledPackedFiles(t *testing.T) {
 
 func TestRereadPackedFilesLoadTheStripe(t *testing.T) {
 	f := newPackedFixture(t, 20, recordSize, 1)
-	for i := range 3 * len(f.records) {
-		f.readFile(t, i%len(f.records), recordSize)
+	for range 3 {
+		for i := range f.records {
+			f.readFile(t, i, recordSize)
+		}
+		f.cache.expire(time.Now()) // A new cache does not age at its first expiry.
 	}
 	testkit.Eventually(t, "the stripe is cached", func() bool { return f.cache.has(wholeStripe(&f.records[0])) })
 }
