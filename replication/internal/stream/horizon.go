@@ -48,14 +48,15 @@ func (h *horizon) advance(merged []cfs.Ino) {
 }
 
 // bareLink returns the change in an entry that gives a first name to a file that this site has
-// never had, without the file. The peer leaves out a large one, as after O_TMPFILE.
+// never had, without the file. The peer leaves out a large one, as after O_TMPFILE. A name that
+// cannot be made here does not count, because the peer may no longer use it.
 func bareLink(local fsm.Replica, e *entry) *repl.Inode {
-	if e.invalid || len(e.Hints) > 0 {
+	if e.invalid || e.fetched || len(e.Hints) > 0 {
 		return nil
 	}
 	for i := range e.Inodes {
 		n := &e.Inodes[i]
-		if n.Birth != nil || len(n.Links) != 1 || !n.Links[0].Live() || n.Links[0].Version.Repairs > 0 {
+		if n.Birth != nil || len(n.Links) != 1 || !n.Links[0].Live() || n.Links[0].Version.Repairs > 0 || !isVacant(local, n.Links[0].Place) {
 			continue
 		}
 		if mine, _ := local.Inode(n.Ino); mine.Birth == nil && len(mine.Links) == 0 && !slices.Contains(local.SetAside(n.Ino, 1), n.Ino) {
@@ -63,6 +64,12 @@ func bareLink(local fsm.Replica, e *entry) *repl.Inode {
 		}
 	}
 	return nil
+}
+
+// isVacant reports whether a name is unused, and its directory exists.
+func isVacant(local fsm.Replica, at repl.Place) bool {
+	_, named := local.Place(at.Dir)
+	return (named || at.Dir == cfs.RootIno) && local.Entry(at) == 0
 }
 
 // rewindLinks takes the peer's present state of a file back to its bare link. The stream then

@@ -130,7 +130,10 @@ func (s *testSite) writeBytes(i cfs.Ino, off uint64, count int, fill byte) {
 func (s *testSite) linkLarge(name string) {
 	i := s.do(cfs.Op{Kind: cfs.OpCreate, Dir: cfs.RootIno, Hold: true, Attr: cfs.Attr{Mode: cfs.ModeRegular}}).Results[0].Attr.Ino
 	s.writeBytes(i, 0, manyExtents, 1)
-	s.do(cfs.Op{Kind: cfs.OpLink, Ino: i, Dir: cfs.RootIno, Name: name})
+	s.tick(time.Millisecond) // The entry then has the times of the directory.
+	s.peer.tick(time.Millisecond)
+	dir, name := s.place(name)
+	s.do(cfs.Op{Kind: cfs.OpLink, Ino: i, Dir: dir, Name: name})
 }
 
 func TestBacklogKeepsItsOrder(t *testing.T) {
@@ -191,6 +194,12 @@ func TestBacklogKeepsItsOrder(t *testing.T) {
 				a.sh(fmt.Sprint("mv tmp marker-", n))
 			}
 		}, 2},
+		{"a large file that is linked in a directory that is renamed after a write", func(a *testSite) {
+			a.sh("mkdir tmp")
+			a.linkLarge("tmp/x")
+			a.writeBlocks("f", 0, 1, 1)
+			a.sh("mv tmp marker")
+		}, 1},
 		{"one command with many files", func(a *testSite) {
 			ops := []cfs.Op{{Kind: cfs.OpWrite, Ino: a.ino("f"), Extents: []cfs.Extent{inline(0, "new")}}}
 			for i := range maxCost + 10 {
@@ -211,6 +220,31 @@ func TestBacklogKeepsItsOrder(t *testing.T) {
 			}
 			if wantSameFiles(a, b); len(b.replica().Stages()) > 0 {
 				t.Errorf("the files %v are still staged", b.replica().Stages())
+			}
+		})
+	}
+}
+
+func TestFormerNameOfALargeFileIsNoConflict(t *testing.T) {
+	for _, c := range []struct{ name, atB, atA string }{
+		{"its directory is removed", "", "rmdir d"},
+		{"its directory is removed at both sites", "rmdir d", "rmdir d"},
+		{"the other site has taken it", "write d/tmp x", ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			a, b := newPair(t)
+			a.sh("mkdir d")
+			drain(a, b)
+			if c.atB != "" {
+				b.sh(c.atB)
+			}
+			a.linkLarge("d/tmp")
+			if a.sh("mv d/tmp f"); c.atA != "" {
+				a.sh(c.atA)
+			}
+			b.catchUp()
+			if wantSameFiles(a, b); b.conflictKinds() != "" || a.ino("f") == 0 || (a.ino("d") == 0) != (c.atA != "") {
+				t.Errorf("the names are %q, and the conflicts %q", slices.Sorted(maps.Keys(a.files(cfs.RootIno))), b.conflictKinds())
 			}
 		})
 	}

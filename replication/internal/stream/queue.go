@@ -54,6 +54,7 @@ type entry struct {
 	position uint64
 	last     bool   // of its record
 	invalid  bool   // it cannot be replayed
+	fetched  bool   // the file of its bare link has been asked for
 	latest   uint64 // time in its versions
 	// A run ends after the entry if the last survey has divided it there, or if it was split there
 	// after its plan did not fit one command.

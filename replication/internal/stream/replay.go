@@ -286,8 +286,8 @@ func (a *Applier) takeSlowPath(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if bare != nil { // It is no conflict, so the next entries can probably be replayed.
-		a.slowBatch = 0
+	if bare != nil {
+		return a.fetchLinked(ctx, a.queue.entries[0], bare)
 	}
 	a.slowBatch, a.sinceSlow, a.refusals = min(max(1, 2*a.slowBatch), maxSlowBatch), 0, 0
 	var inos []cfs.Ino
@@ -297,10 +297,19 @@ func (a *Applier) takeSlowPath(ctx context.Context) error {
 	}
 	first := a.queue.entries[0].record
 	j := a.newJob("slow", a.queue.entries[n-1].record.index)
-	j.peerIndex, j.committed, j.horizon, j.bare = first.index, first.committed, newHorizon(a.queue.entries[:n]), bare
+	j.peerIndex, j.committed, j.horizon = first.index, first.committed, newHorizon(a.queue.entries[:n])
 	if err := j.run(ctx, inos, a.after(n)); err != nil {
 		return err
 	}
 	a.queue.pop(n)
 	return nil
+}
+
+// fetchLinked merges only the file of an entry's bare link, and leaves the entry to be replayed.
+// The present state of its directory may be a later name, or a removal that the link would undo.
+func (a *Applier) fetchLinked(ctx context.Context, e *entry, bare *repl.Inode) error {
+	e.fetched, a.slowBatch, a.refusals = true, 0, 0
+	j := a.newJob("slow", e.record.index)
+	j.peerIndex, j.committed, j.horizon, j.bare = e.record.index, e.record.committed, newHorizon([]*entry{e}), bare
+	return j.run(ctx, []cfs.Ino{bare.Ino}, repl.Control{})
 }
