@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/admin/fsck"
 	"github.com/claudefs/claudefs/cfs"
+	stripelayout "github.com/claudefs/claudefs/internal/layout"
 )
 
 const (
@@ -149,7 +150,7 @@ func (s *site) checkLastingFault(name string) bool {
 	if name == "isolated client" {
 		writer = s.steady[0]
 	}
-	if s.belowMinimum() {
+	if s.belowMinimum() || name == "client misses a server" && s.belowMinimumWithout(t.server.Config.NodeID) {
 		s.allow(progressUnchecked)
 	} else if err := probe(writer, s.steady[1]); err != nil {
 		s.violated("no progress during %q of %s: %v", name, t.server, err)
@@ -185,6 +186,25 @@ func (m *mount) checkLimits() {
 func (s *site) belowMinimum() bool {
 	status, err := s.Admin.Status(within(callTimeout))
 	return err == nil && len(status.Devices) > len(s.Servers)*s.Options.Devices && status.Layout.Current == ""
+}
+
+// belowMinimumWithout is belowMinimum for a client that cannot reach a server that is up.
+func (s *site) belowMinimumWithout(node cfs.NodeID) bool {
+	status, err := s.Admin.Status(within(callTimeout))
+	if err != nil || len(status.Devices) <= len(s.Servers)*s.Options.Devices {
+		return false
+	}
+	setting, err := s.Admin.Redundancy(within(callTimeout))
+	s.must(err)
+	minimum, _, err := stripelayout.ParseRedundancy(setting.Minimum)
+	s.must(err)
+	var reachable []cfs.DeviceID
+	for _, d := range status.Devices {
+		if d.Node != node && d.State == cfs.StateUp.String() && !d.Draining {
+			reachable = append(reachable, cfs.MakeDeviceID(d.Node, d.Slot))
+		}
+	}
+	return !stripelayout.Best(reachable, minimum).OK()
 }
 
 // probe writes a stripe on one mount and reads it on another.
