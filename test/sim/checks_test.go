@@ -150,7 +150,11 @@ func (s *site) checkLastingFault(name string) bool {
 	if name == "isolated client" {
 		writer = s.steady[0]
 	}
-	if s.belowMinimum() || name == "client misses a server" && s.belowMinimumWithout(t.server.Config.NodeID) {
+	var missed cfs.NodeID
+	if name == "client misses a server" {
+		missed = t.server.Config.NodeID
+	}
+	if s.belowMinimum(missed) {
 		s.allow(progressUnchecked)
 	} else if err := probe(writer, s.steady[1]); err != nil {
 		s.violated("no progress during %q of %s: %v", name, t.server, err)
@@ -183,16 +187,14 @@ func (m *mount) checkLimits() {
 
 // belowMinimum reports whether writes wait by design: an added device has raised the minimum
 // redundancy above what the remaining servers can provide.
-func (s *site) belowMinimum() bool {
-	status, err := s.Admin.Status(within(callTimeout))
-	return err == nil && len(status.Devices) > len(s.Servers)*s.Options.Devices && status.Layout.Current == ""
-}
-
-// belowMinimumWithout is belowMinimum for a client that cannot reach a server that is up.
-func (s *site) belowMinimumWithout(node cfs.NodeID) bool {
+// missed is a server that is up, but that the writer cannot reach, or 0.
+func (s *site) belowMinimum(missed cfs.NodeID) bool {
 	status, err := s.Admin.Status(within(callTimeout))
 	if err != nil || len(status.Devices) <= len(s.Servers)*s.Options.Devices {
 		return false
+	}
+	if blocked := status.Layout.Current == ""; blocked || missed == 0 {
+		return blocked
 	}
 	setting, err := s.Admin.Redundancy(within(callTimeout))
 	s.must(err)
@@ -200,7 +202,7 @@ func (s *site) belowMinimumWithout(node cfs.NodeID) bool {
 	s.must(err)
 	var reachable []cfs.DeviceID
 	for _, d := range status.Devices {
-		if d.Node != node && d.State == cfs.StateUp.String() && !d.Draining {
+		if d.Node != missed && d.State == cfs.StateUp.String() && !d.Draining {
 			reachable = append(reachable, cfs.MakeDeviceID(d.Node, d.Slot))
 		}
 	}
