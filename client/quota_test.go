@@ -3,9 +3,9 @@ package client
 import (
 	"math/rand/v2"
 	"testing"
-	"testing/synctest"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestChargeChangesNoOtherBudget(t *testing.T) {
@@ -30,7 +30,7 @@ func TestChargeChangesNoOtherBudget(t *testing.T) {
 
 // The model subtracts each charge from every budget.
 func TestBudgetsAgreeWithModel(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { // No budget expires.
+	testkit.Bubble(t, func(t *testing.T) { // No budget expires.
 		rng := rand.New(rand.NewPCG(1, 2))
 		amount := func(limit, rare uint64) uint64 {
 			if rng.IntN(4) == 0 {

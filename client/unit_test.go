@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -15,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestCut(t *testing.T) {
@@ -87,7 +87,7 @@ func TestChunk(t *testing.T) {
 	}
 }
 
-func TestMemoryWaits(t *testing.T) { synctest.Test(t, testMemoryWaits) }
+func TestMemoryWaits(t *testing.T) { testkit.Bubble(t, testMemoryWaits) }
 
 func testMemoryWaits(t *testing.T) {
 	m := newMemory(MinMemoryBytes)
@@ -138,7 +138,7 @@ func TestStatsRegister(t *testing.T) {
 }
 
 // Opens that follow no order ask for nothing but what is opened.
-func TestOpensAtRandom(t *testing.T) { synctest.Test(t, testOpensAtRandom) }
+func TestOpensAtRandom(t *testing.T) { testkit.Bubble(t, testOpensAtRandom) }
 
 func testOpensAtRandom(t *testing.T) {
 	var f followers

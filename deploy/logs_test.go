@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/deploy/internal/reconcile"
 	"github.com/claudefs/claudefs/deploy/internal/topology"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func must(t *testing.T, err error) {
@@ -47,7 +48,7 @@ func TestSuiteLog(t *testing.T) {
 }
 
 func TestFollowSuiteLogAcrossRuns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		c, path := withReports(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		var out bytes.Buffer

@@ -7,13 +7,13 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // TestEntryRecallTimes checks how long a recall waits, for each way that the kernel can respond.
@@ -43,7 +43,7 @@ func TestEntryRecallTimes(t *testing.T) {
 			"directory": func(e *entryCache) { e.forgetDir(k.dir) },
 			"all":       (*entryCache).forgetAll,
 		} {
-			synctest.Test(t, func(t *testing.T) {
+			testkit.Bubble(t, func(t *testing.T) {
 				e := newEntryCache()
 				if c.notify != nil {
 					e.notify.Store(&c.notify)

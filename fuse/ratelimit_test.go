@@ -2,14 +2,14 @@ package fuse
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/internal/ratelimit"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestRateLimitDoesNotUseUpTheTimeout(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		r := &request{fs: &fileSystem{}, start: time.Now()}
 		r.fs.timeoutNS.Store(int64(time.Second))
 		var b ratelimit.Bucket

@@ -2,14 +2,14 @@ package node
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestAwaitGroup(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		n := &Node{raft: &replica{changed: make(chan struct{})}, staleMap: make(chan struct{}, 1)}
 		n.raft.follow(&cfs.Map{Version: 1, Groups: []cfs.PG{{ID: 5}}})
 		wait := func(id cfs.PGID) time.Duration {

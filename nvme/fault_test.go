@@ -6,10 +6,10 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/iopath"
 )
 
@@ -59,7 +59,7 @@ func TestWriteFailure(t *testing.T) {
 }
 
 // TestHostFull: a file whose file system is full takes no more, and is no broken device: when there is room again it goes on.
-func TestHostFull(t *testing.T) { synctest.Test(t, testHostFull) }
+func TestHostFull(t *testing.T) { testkit.Bubble(t, testHostFull) }
 
 func testHostFull(t *testing.T) {
 	r := newSimRig(t)

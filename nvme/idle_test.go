@@ -6,7 +6,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -33,7 +32,7 @@ func (d *countWrites) Discard(off, n int64) error {
 
 // runInBubble runs a subtest with a simulated clock.
 func runInBubble(t *testing.T, name string, test func(*testing.T)) {
-	t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
+	t.Run(name, func(t *testing.T) { testkit.Bubble(t, test) })
 }
 
 // settled waits until the idle cleaner has come to rest and what it left is stored.
@@ -140,7 +139,7 @@ func (l *Log) idleEvery(t testing.TB, after time.Duration) {
 // little or nothing, and comes to an end all the same.
 func TestIdleRestsAnyway(t *testing.T) {
 	testkit.Slow(t)
-	synctest.Test(t, testIdleRestsAnyway)
+	testkit.Bubble(t, testIdleRestsAnyway)
 }
 
 func testIdleRestsAnyway(t *testing.T) {
@@ -307,7 +306,7 @@ func idleGivesWay(t *testing.T, disturb func(r *rig, l *Log, kept []Key, resume 
 }
 
 // TestIdleDespiteReads reads all the time: that delays the idle cleaner, and does not stop it.
-func TestIdleDespiteReads(t *testing.T) { synctest.Test(t, testIdleDespiteReads) }
+func TestIdleDespiteReads(t *testing.T) { testkit.Bubble(t, testIdleDespiteReads) }
 
 func testIdleDespiteReads(t *testing.T) {
 	r := newSimRig(t)

@@ -32,7 +32,7 @@ func TestLargeDrive(t *testing.T) {
 		t.Skip("measures CPU time")
 	}
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(3 << 30))
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		small := openModelLog(t, smallDriveBytes, 0.8)
 		heap, began := liveHeapBytes(), cpuTime(unix.CLOCK_PROCESS_CPUTIME_ID)
 		large := openModelLog(t, largeDriveBytes, 0.8)
@@ -54,7 +54,7 @@ func TestCostsDoNotFollowDriveSize(t *testing.T) {
 	if invariants.Race {
 		t.Skip("measures CPU time")
 	}
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		compareCosts(t, openModelLog(t, smallDriveBytes, 0.8), openModelLog(t, segmentsBytes(16_000), 0.8), 40, 5)
 	})
 }
@@ -189,7 +189,7 @@ func checkThroughput(t *testing.T, m *modelLog, timing modelTiming, records int)
 }
 
 func TestCleanerKeepsTheDriveBusy(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		m := openModelLog(t, smallDriveBytes, 0.8)
 		m.startCleaner()
 		checkThroughput(t, m, fullDuplex, 1600)
@@ -198,7 +198,7 @@ func TestCleanerKeepsTheDriveBusy(t *testing.T) {
 }
 
 func TestBurstAfterLightWritesNeedsNoCleaning(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		const segments = 1000
 		m := openModelLog(t, segmentsBytes(segments), 0.8)
 		m.drive.change(func() { m.drive.timing = halfDuplex })
@@ -229,7 +229,7 @@ func TestCleanerWorksLessAheadWhenSpaceIsTight(t *testing.T) {
 		full     float64
 		free     int
 	}{{2000, 0.8, 40}, {2000, 1, 20}, {100, 0.8, cleanBelow}} {
-		synctest.Test(t, func(t *testing.T) {
+		testkit.Bubble(t, func(t *testing.T) {
 			m := openModelLog(t, segmentsBytes(c.segments), c.full)
 			m.startCleaner()
 			synctest.Wait()
@@ -241,7 +241,7 @@ func TestCleanerWorksLessAheadWhenSpaceIsTight(t *testing.T) {
 }
 
 func TestLongCheckpointDoesNotDelayPuts(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		const perStep = checkpointStepBytes / cfs.BlockSize
 		m := openModelLog(t, segmentsBytes(8*perStep), 0.8)
 		for seg := range m.drive.filled {

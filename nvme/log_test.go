@@ -8,7 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -388,7 +387,7 @@ func TestLogAckOrder(t *testing.T) {
 	<-done
 }
 
-func TestLogCanceledPut(t *testing.T) { synctest.Test(t, testLogCanceledPut) }
+func TestLogCanceledPut(t *testing.T) { testkit.Bubble(t, testLogCanceledPut) }
 
 func testLogCanceledPut(t *testing.T) {
 	r := newSimRig(t)

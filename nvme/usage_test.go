@@ -2,10 +2,10 @@ package nvme
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/internal/sim"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // hangingDiscards is a device whose discards wait until release is closed.
@@ -21,7 +21,7 @@ func (d hangingDiscards) Discard(off, n int64) error {
 
 // A heartbeat calls Usage, FeedPosition and Silent. The test deadlocks if one takes Log.mu.
 func TestHeartbeatFiguresNeedNoLock(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		r := newSimRig(t)
 		dev := hangingDiscards{simDisk(sim.DiskConfig{SizeBytes: deviceBytes(8)}, KindBlock), make(chan struct{})}
 		defer close(dev.release)

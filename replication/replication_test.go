@@ -5,12 +5,12 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/printable"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/replication/conduit"
 	"github.com/claudefs/claudefs/replication/internal/link"
 	"github.com/claudefs/claudefs/replication/internal/stream"
@@ -165,7 +165,7 @@ func TestClockLead(t *testing.T) {
 }
 
 func TestRepeatedFailuresAreStuck(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		var o observations
 		o.fail(cfs.NoSpace)
 		time.Sleep(alarmAfter)
@@ -184,7 +184,7 @@ func TestRepeatedFailuresAreStuck(t *testing.T) {
 }
 
 func TestThrottle(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		var limit throttle
 		var sent meter
 		limit.setRate(100_000)

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/iopath"
 	"github.com/claudefs/claudefs/nvme"
 	"github.com/claudefs/claudefs/store"
@@ -29,7 +30,7 @@ func (d *healthDevice) Health() (nvme.Health, error) {
 }
 
 func TestScrapeOmitsHealthOfHangingDevice(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		r := &rig{t: t}
 		arena, err := iopath.NewArena(16 << 20)
 		r.must(err)

@@ -5,10 +5,12 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestTurnsServeTheMostUrgentFirst(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		turns := newTurns(1)
 		turns.acquire(t.Context(), 0)
 		cancelled, cancel := context.WithCancel(t.Context())

@@ -2,9 +2,9 @@ package wire
 
 import (
 	"testing"
-	"testing/synctest"
 
 	"github.com/claudefs/claudefs/internal/sim/simnet"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // testNetwork is the network of the running test. It is nil outside a bubble.
@@ -13,7 +13,7 @@ var testNetwork Network
 // inBubble runs a test with a simulated clock and network. It must not run in parallel with others.
 func inBubble(t *testing.T, test func(*testing.T)) {
 	defer func() { testNetwork = nil }()
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		testNetwork = simnet.New(1).Host("127.0.0.1")
 		test(t)
 	})

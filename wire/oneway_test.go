@@ -10,11 +10,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/invariants"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -167,7 +167,7 @@ func TestOneWayBacklogIsBounded(t *testing.T) {
 
 // A peer that takes nothing at all is given up, and Send says so.
 func TestOneWayToAStalledPeer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		c, server, _ := pipeClient(t)
 		defer server.Close()
 		start := time.Now()

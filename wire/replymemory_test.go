@@ -4,14 +4,14 @@ import (
 	"context"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestReplyWindowsShrinkBeforeMemoryRunsOut(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		const shard = answerBytes / scarceWeight
 		m := newReplyMemory(12*shard, 0)
 		for range 2 { // The second round finds leaks.

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // Stalled peers, in fake time and over pipes without a buffer.
@@ -42,7 +43,7 @@ func pipeServer(t *testing.T, h Handler) (client net.Conn, r *frameReader, ended
 }
 
 func TestSilentClientIsGivenUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		s := NewServer(ServerConfig{})
 		client, server := net.Pipe()
 		defer client.Close()
@@ -54,7 +55,7 @@ func TestSilentClientIsGivenUp(t *testing.T) {
 		}
 		s.Close()
 	})
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		client, _, ended := pipeServer(t, newBlocker())
 		defer client.Close()
 		time.Sleep(time.Hour) // idle between frames is no fault
@@ -68,7 +69,7 @@ func TestSilentClientIsGivenUp(t *testing.T) {
 }
 
 func TestClientThatReadsNothingIsGivenUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		client, _, ended := pipeServer(t, handlerFunc(func(context.Context, *Request) (Response, error) { return Response{}, nil }))
 		defer client.Close()
 		start := time.Now()
@@ -105,7 +106,7 @@ func TestServerThatStallsIsGivenUp(t *testing.T) {
 		},
 		"before it reads": func(net.Conn, *frameReader) {},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testkit.Bubble(t, func(t *testing.T) {
 			c, server, r := pipeClient(t)
 			go play(server, r)
 			start := time.Now()
@@ -127,7 +128,7 @@ func TestServerThatStallsIsGivenUp(t *testing.T) {
 
 // A call whose frame nobody has begun to write is taken back whole, at once.
 func TestCancelWhileTheSocketIsStuck(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		c, server, r := pipeClient(t)
 		call := func(ctx context.Context) chan error {
 			done := make(chan error, 1)
@@ -175,7 +176,7 @@ func TestCancelWhileTheSocketIsStuck(t *testing.T) {
 
 // The deadline also ends a call that the server just does not answer; the connection lives.
 func TestDeadlineWithoutAnAnswer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		c, server, r := pipeClient(t)
 		late := make(chan header, 1)
 		go func() {
@@ -213,7 +214,7 @@ func TestDeadlineWithoutAnAnswer(t *testing.T) {
 
 // What a client does not read holds so much memory at most.
 func TestAnswersWaitForTheirReader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		const requests, size = 3 * answerBytes / MaxPayload, MaxPayload
 		var held atomic.Int64
 		payload := make([]byte, size)

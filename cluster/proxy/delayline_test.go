@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestDelayLineHoldsMoreWithLongerDelay(t *testing.T) {
@@ -13,7 +15,7 @@ func TestDelayLineHoldsMoreWithLongerDelay(t *testing.T) {
 		time.Second / 16: minQueuedBytes + lineBytesPerSecond/16,
 		time.Hour:        maxQueuedBytes,
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testkit.Bubble(t, func(t *testing.T) {
 			l := newDelayLine()
 			go func() {
 				defer l.close()

@@ -75,7 +75,7 @@ func TestRevalidateAfterARestart(t *testing.T) {
 }
 
 func TestStalledDiskIsBypassedUntilItResponds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		dir := t.TempDir()
 		c := openAt(t, dir, 0)
 		c.disk.log = slog.New(slog.DiscardHandler)

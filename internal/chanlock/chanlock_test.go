@@ -5,10 +5,12 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestClockAdvancesWhileGoroutinesWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		var m Mutex
 		var holders sync.WaitGroup
 		start := time.Now()

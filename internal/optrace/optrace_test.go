@@ -7,10 +7,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/internal/invariants"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // do has an operation happen that takes so long, with what is done under its context.
@@ -52,7 +52,7 @@ const ms = time.Millisecond
 // An fsync waits for what the mount commits by itself, which two servers take part in: each is told, and knows its own part. Together they
 // know all.
 func TestOneOperationAcrossProcesses(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		mount, one, two := New(0, 16), New(1, 16), New(2, 16)
 		var behind sync.WaitGroup
 		behind.Go(func() {
@@ -128,7 +128,7 @@ func TestOneOperationAcrossProcesses(t *testing.T) {
 // An fsync of a big file waits for many puts at once and then for the leader, again and again: each server is told, and its part is
 // found, even of what the rings have lost when the fsync ends.
 func TestWhatTakesManyCommits(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		mount, store, leader := New(0, 8), New(1, 2*MaxWith), New(2, 1)
 		tell := func() (told []Trace) {
 			told = mount.Take()
@@ -178,7 +178,7 @@ func TestWhatTakesManyCommits(t *testing.T) {
 
 // Of each kind the slowest of a while are kept, for about an hour, and within bounds whatever happens.
 func TestSlowestOfAWhile(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		r := New(1, 4)
 		took := func(ops []Trace) (all []time.Duration) {
 			for _, o := range ops {
@@ -211,7 +211,7 @@ func TestSlowestOfAWhile(t *testing.T) {
 
 // A client may make up kinds: the server's own are kept all the same, and others again when those are forgotten.
 func TestTooManyKinds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		r := New(1, 4)
 		tell := func(kind string) {
 			r.Keep("here", []Trace{{Record: Record{ID: 1 << 8, Kind: NameOf(kind), Took: time.Second}, With: make([]Record, 3)}})
@@ -234,7 +234,7 @@ func TestTooManyKinds(t *testing.T) {
 
 // What is kept with operations that mounts tell of is counted, and bounded.
 func TestWhatIsKeptWithThem(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		r := New(1, 1)
 		for i := range 40000 {
 			op := Trace{Record: Record{ID: uint64(i+1) << 8, Kind: NameOf(fmt.Sprint("kind", i%maxKinds)), Took: time.Duration(i) * ms}, With: make([]Record, MaxWith)}

@@ -2,12 +2,13 @@ package ratelimit
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestBucketFollowsItsRate(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		var b Bucket
 		wantWait := func(n float64, want time.Duration) {
 			t.Helper()

@@ -5,7 +5,6 @@ import (
 	"os"
 	"os/exec"
 	"testing"
-	"testing/synctest"
 	"time"
 )
 
@@ -18,7 +17,7 @@ type recorder struct {
 func (r *recorder) Fatalf(format string, args ...any) { r.fatal = fmt.Sprintf(format, args...) }
 
 func TestEventuallyReturnsPromptly(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	Bubble(t, func(t *testing.T) {
 		due := time.Now().Add(Timeout / 2)
 		Eventually(t, "the time is due", func() bool { return time.Now().After(due) })
 		if late := time.Since(due); late <= 0 || late > maxPollInterval {
@@ -28,7 +27,7 @@ func TestEventuallyReturnsPromptly(t *testing.T) {
 }
 
 func TestEventuallyTimesOut(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	Bubble(t, func(t *testing.T) {
 		r := &recorder{TB: t}
 		Eventually(r, "a leader", func() bool { return false }, func() string { return "term 3" })
 		if want := "timed out after 1m0s waiting for: a leader: term 3"; r.fatal != want {

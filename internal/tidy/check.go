@@ -24,6 +24,7 @@ var rules = []rule{
 	globalsReadOnly,
 	machinePure,
 	hostCallsIndirect,
+	bubblesThroughTestkit,
 }
 
 // Check applies every rule to every package and returns what breaks them, in

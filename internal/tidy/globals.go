@@ -69,6 +69,9 @@ func (p *Package) notTable(s *ast.ValueSpec, i int) string {
 	if p.Dir == "internal/hostfs" && s.Names[i].Name == "mounts" {
 		return "" // Paths are global to a process, and so is the table that resolves them.
 	}
+	if p.Dir == "internal/testkit" && s.Names[i].Name == "singleProcessor" {
+		return "" // GOMAXPROCS is global to a process.
+	}
 	if len(s.Values) == 0 {
 		if _, ok := s.Type.(*ast.ArrayType); ok {
 			return "" // a table of zeros

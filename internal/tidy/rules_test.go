@@ -204,6 +204,9 @@ var restrictTests = []ruleTest{
 	{"unsafe in a plain file", unsafeConfined, one("iopath/a.go", "package iopath\nimport \"unsafe\"\n"), []string{"[unsafe]"}},
 	{"unsafe in its file", unsafeConfined, one("iopath/a_unsafe.go", "package iopath\nimport \"unsafe\"\n"), nil},
 
+	{"bubble from synctest", bubblesThroughTestkit, one("ec/a_test.go", "package ec\nvar run = synctest.Test\n"), []string{"[bubble]"}},
+	{"bubble from testkit", bubblesThroughTestkit, one("ec/a_test.go", "package ec\nvar run, wait = testkit.Bubble, synctest.Wait\n"), nil},
+
 	{"init", noRegistration, one("ec/a.go", "package ec\nfunc init() {}\n"), []string{"[init] init runs"}},
 	{"import for side effects", noRegistration, one("node/a.go", "package node\nimport _ \"net/http/pprof\"\n"), []string{"side effects"}},
 	{"dot import", noRegistration, one("ec/a.go", "package ec\nimport . \"math\"\n"), []string{"dot import"}},

@@ -1,6 +1,8 @@
 package tidy
 
 import (
+	"go/ast"
+	"go/types"
 	"maps"
 	"path"
 	"slices"
@@ -37,6 +39,23 @@ func commandsWithoutTestCode(tree Tree) []Violation {
 		if path.Dir(dir) == "cmd" {
 			visit(tree[dir], dir)
 		}
+	}
+	return found
+}
+
+// bubblesThroughTestkit reports each use of synctest.Test outside testkit.Bubble.
+func bubblesThroughTestkit(p *Package) []Violation {
+	var found []Violation
+	for _, f := range p.Files {
+		if f.Path == "internal/testkit/bubble.go" {
+			continue
+		}
+		ast.Inspect(f.AST, func(n ast.Node) bool {
+			if sel, ok := n.(*ast.SelectorExpr); ok && types.ExprString(sel) == "synctest.Test" {
+				found = append(found, p.at(sel.Pos(), "bubble", "synctest.Test can crash the race detector: use testkit.Bubble"))
+			}
+			return true
+		})
 	}
 	return found
 }

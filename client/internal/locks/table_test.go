@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/session"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // recorder logs what a Table asks of its client, and grants every lock after a second.
@@ -38,7 +39,7 @@ func (r *recorder) table(t *testing.T, saved []Saved) *Table {
 var readLock = []Saved{{Ino: 7, Kind: cfs.LockPosix, Session: 1, Ranges: []cfs.Lock{{Type: cfs.LockRead, End: 9}}}}
 
 func TestCanceledRequestIsUndone(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		r := &recorder{sess: &session.Session{ID: 1}}
 		table := r.table(t, readLock)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
@@ -54,7 +55,7 @@ func TestCanceledRequestIsUndone(t *testing.T) {
 }
 
 func TestLostLocksAreReportedOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		r := &recorder{sess: &session.Session{ID: 2}}
 		table := r.table(t, readLock)
 		for _, want := range []cfs.Kind{cfs.NoSession, cfs.KindOK} {

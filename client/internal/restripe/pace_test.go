@@ -3,13 +3,13 @@ package restripe
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
-func TestRestripePace(t *testing.T) { synctest.Test(t, testRestripePace) }
+func TestRestripePace(t *testing.T) { testkit.Bubble(t, testRestripePace) }
 
 func testRestripePace(t *testing.T) {
 	p := newPace(1000, nil)

@@ -5,10 +5,10 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestWindow(t *testing.T) {
@@ -45,7 +45,7 @@ func TestWindow(t *testing.T) {
 	}
 }
 
-func TestWindowBound(t *testing.T) { synctest.Test(t, testWindowBound) }
+func TestWindowBound(t *testing.T) { testkit.Bubble(t, testWindowBound) }
 
 func testWindowBound(t *testing.T) {
 	w := newWindow(1)

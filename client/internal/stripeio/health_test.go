@@ -2,15 +2,15 @@ package stripeio
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // Every write asks, so the result must not come from a scan of the devices.
 func TestAnyFullScansNoDevices(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		c := &Client{maps: &MapCache{}}
 		want := func(what string, full bool) {
 			if c.AnyFull() != full {

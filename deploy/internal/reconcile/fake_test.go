@@ -23,6 +23,7 @@ import (
 	"github.com/claudefs/claudefs/deploy/internal/cost"
 	"github.com/claudefs/claudefs/deploy/internal/provider"
 	"github.com/claudefs/claudefs/deploy/internal/topology"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // cloud is a provider in memory, for tests of the supervisor's decisions in simulated time. Its
@@ -58,7 +59,7 @@ type event struct {
 // simulate runs f in simulated time, with an orchestrator whose supervisor has not started.
 func simulate(t *testing.T, f func(t *testing.T, c *cloud)) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		top, err := topology.Phase(2)
 		must(t, err)
 		c := &cloud{

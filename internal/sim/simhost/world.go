@@ -10,12 +10,12 @@ import (
 	"sync"
 	"testing"
 	"testing/cryptotest"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/sim/simfs"
 	"github.com/claudefs/claudefs/internal/sim/simnet"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // LogEnv is the environment variable that, if set, prints the merged log of all machines. The
@@ -48,7 +48,7 @@ func Run(t *testing.T, seed uint64, body func(*testing.T, *World)) {
 	emptyPools()
 	defer emptyPools()
 	defer w.close()
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		if Deterministic {
 			makeDeterministic(t.Context(), seed)
 		}

@@ -12,6 +12,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 const (
@@ -32,7 +33,7 @@ type daemon struct {
 }
 
 func withDaemon(t *testing.T, body func(*daemon)) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		d := &daemon{RawFileSystem: gofuse.NewDefaultRawFileSystem(), t: t, k: New(Config{}), name: "a", data: "old"}
 		d.k.Connect(d, func() {})
 		defer d.k.Unmount()

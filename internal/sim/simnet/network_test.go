@@ -7,10 +7,11 @@ import (
 	"net"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"golang.org/x/net/nettest"
+
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 const clientIP, serverIP = "127.1.0.1", "127.1.0.2"
@@ -55,7 +56,7 @@ func TestFaults(t *testing.T) {
 		"power off":          {func(_ *Network, client *Host) { client.PowerOff() }, 5, syscall.ETIMEDOUT},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testkit.Bubble(t, func(t *testing.T) {
 				n := New(1)
 				client := n.Host(clientIP)
 				near, far, err := connect(client, n.Host(serverIP))
@@ -75,7 +76,7 @@ func TestFaults(t *testing.T) {
 }
 
 func TestFilterAffectsOneSide(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		n := New(1)
 		a, b := n.Host(clientIP), n.Host(serverIP)
 		n.Filter(a.IP(), b.IP())

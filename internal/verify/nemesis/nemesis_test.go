@@ -8,8 +8,9 @@ import (
 	"runtime"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // system counts its active faults.
@@ -39,7 +40,7 @@ func (s *system) schedule(seed uint64, maxActive int) Schedule {
 
 func mustRun(t *testing.T, s Schedule) (events []Event) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		var err error
 		if events, err = s.Run(t.Context()); err != nil {
 			t.Fatal(err)
@@ -98,7 +99,7 @@ func TestDeclinedAndInstantFaults(t *testing.T) {
 func TestEveryExitHeals(t *testing.T) {
 	failure := errors.New("failure")
 	for exit, want := range map[string]error{"cancel": context.Canceled, "before": failure, "inject": failure, "heal": failure, "goexit": nil} {
-		synctest.Test(t, func(t *testing.T) {
+		testkit.Bubble(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			var sys system

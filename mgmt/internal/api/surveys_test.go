@@ -2,15 +2,15 @@ package api
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestLargeStatusIsReused(t *testing.T) {
 	for groups, want := range map[int]int{100: 100, 7600: 3} {
-		synctest.Test(t, func(t *testing.T) {
+		testkit.Bubble(t, func(t *testing.T) {
 			var s surveys
 			fetches := 0
 			fetch := func() (*admin.Status, error) {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 const endless = "SELECT count(*) FROM range(1000000000000000) WHERE hash(range) = 1"
@@ -123,7 +124,7 @@ func TestInternalErrorsAreHiddenFromUsers(t *testing.T) {
 }
 
 func TestSlots(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		s := newSlots(2)
 		ctx, cancel := context.WithCancel(t.Context())
 		running, failed := make(chan func(), maxQueries), make(chan error, maxQueries)

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"log/slog"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // gather returns the value of each metric, by its name and label values.
@@ -45,7 +45,7 @@ func TestMetricsOfStatus(t *testing.T) {
 		},
 		Jobs: []admin.Job{{Device: "3/0", Kind: "rebuild", State: "running", Done: 5, Total: 9}, {Device: "3/1", Kind: "drain", State: "done", Done: 1}},
 	}
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		c := NewCollector(func() bool { return true }, func(context.Context) (*admin.Status, error) { return status, nil }, nil)
 		go c.Run(t.Context())
 		got := gather(t, c)
@@ -64,7 +64,7 @@ func TestMetricsOfStatus(t *testing.T) {
 }
 
 func TestScrapesShareAndOutliveSlowStatus(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		var calls uint64
 		var delay time.Duration
 		var failure error

@@ -9,10 +9,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestJobsAndBases(t *testing.T) {
@@ -53,7 +53,7 @@ func TestJobsAndBases(t *testing.T) {
 }
 
 func TestRepeat(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		r := &jobRun{Options: Options{Depth: 4, Runtime: time.Second}}
 		err := r.repeat(func(int) error { time.Sleep(300 * time.Millisecond); return nil })
 		if s := r.sample; err != nil || s.Ops != 16 || s.Elapsed != 1200*time.Millisecond {

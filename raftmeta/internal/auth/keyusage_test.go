@@ -3,11 +3,11 @@ package auth
 import (
 	"crypto/rand"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control/controltest"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -38,7 +38,7 @@ func parkStripes(log *controltest.Log, n uint64) (backup uint64) {
 }
 
 func TestKeyStatusReusesAScanOfManyParkedStripes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		const stripes = 1000
 		master, err := masterkey.Parse([]byte(rand.Text() + "-" + rand.Text()))
 		if err != nil {

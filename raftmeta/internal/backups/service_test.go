@@ -7,11 +7,11 @@ import (
 	"log/slog"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/control/controltest"
@@ -20,7 +20,7 @@ import (
 
 // withService runs a test against a running service of a cluster that is still forming.
 func withService(t *testing.T, test func(*testing.T, *Service, *controltest.Log)) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		key, err := masterkey.Parse([]byte(rand.Text() + "-" + rand.Text()))
 		if err != nil {
 			t.Fatal(err)

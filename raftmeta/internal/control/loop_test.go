@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ctxtime"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func newTestLoop(t *testing.T) (*Loop, context.CancelFunc) {
@@ -48,7 +49,7 @@ func TestRoundContinuesAfterRejection(t *testing.T) {
 }
 
 func TestSlowTaskIsNotAStall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		l, cancel := newTestLoop(t)
 		rounds := 0
 		l.Run(func(context.Context) error {
@@ -62,7 +63,7 @@ func TestSlowTaskIsNotAStall(t *testing.T) {
 }
 
 func TestDoOutlivesItsCaller(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		l, stop := newTestLoop(t)
 		go l.Run()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 )
@@ -107,7 +108,7 @@ func subscribeTo(pgs ...cfs.PGID) cfs.Subscription {
 }
 
 func TestDeleteWakesOnlyItsServers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		s := newState(t)
 		r, began := start(t, s), time.Now()
 		var servers sync.WaitGroup
@@ -131,7 +132,7 @@ func TestDeleteWakesOnlyItsServers(t *testing.T) {
 // Servers lag, crash back to an older position, and meet new leaders. Each must still get exactly
 // the entries of its groups.
 func TestServersGetEveryEntryOfTheirGroups(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		s, rng := newState(t), rand.New(rand.NewPCG(1, 1))
 		r := start(t, s)
 		var pos [4]uint64
@@ -163,7 +164,7 @@ func TestServersGetEveryEntryOfTheirGroups(t *testing.T) {
 }
 
 func TestTrimmedRowsAreAGap(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		s := newState(t)
 		r := start(t, s)
 		for range 10 {

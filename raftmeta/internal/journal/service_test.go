@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/control/controltest"
 )
@@ -25,7 +26,7 @@ func (l idleLeader) TermEnded() <-chan struct{} { return l.ended }
 func (l idleLeader) NotLeader(op string) error  { return cfs.E(op, cfs.NotLeader, nil) }
 
 func TestWaitingReadersAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		leader := idleLeader{controltest.New(t), make(chan struct{})}
 		s := New(leader.log, leader)
 		if _, err := s.AddConsumer(t.Context(), "c"); err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/casefold"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // namespace is a set of directories with an index. It lists three names at a time.
@@ -220,7 +221,7 @@ func TestFailedListingIsRepeated(t *testing.T) {
 }
 
 func TestLookupsShareAListingThatOutlivesItsCaller(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		n := newNamespace(t, 1<<20)
 		n.fill(1, 10)
 		resume := make(chan struct{})

@@ -2,17 +2,17 @@ package tenants
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/raftmeta/internal/control/controltest"
 )
 
 func TestScrapesShareAScanOfManyOwners(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		const owners = 1000
 		log := controltest.New(t)
 		dir, s := createVolume(log, cfs.RootIno, "v"), New(log, Config{})

@@ -2,15 +2,15 @@ package tenants
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ratelimit"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestSharesFollowTheSessions(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		var s shares
 		team, limit, busy := subject{grant: 1}, cfs.RateLimit{Ops: 100}, cfs.RateLimit{Ops: ratelimit.Unbounded}
 		want := func(after time.Duration, share uint64, waiting int) {

@@ -8,11 +8,11 @@ import (
 	"runtime"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/invariants"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control/controltest"
 	"github.com/claudefs/claudefs/wire"
@@ -116,7 +116,7 @@ func TestRequestAllocationsDoNotGrowWithTheCluster(t *testing.T) {
 	if invariants.Race {
 		t.Skip("the race detector allocates")
 	}
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		small, large := newFarm(t, 1, 6), newFarm(t, 200, 6)
 		for name, request := range map[string]func(*farm){
 			"heartbeat": func(f *farm) { f.beat(0) },
@@ -145,7 +145,7 @@ func TestHeartbeatWakesOnlyForItsOwnChanges(t *testing.T) {
 }
 
 func TestCachedUsageFollowsReports(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		f := newFarm(t, 3, 2)
 		f.WithUsage(f.state.m)
 		f.heartbeats[0].Devices[0].Used = 7
@@ -158,7 +158,7 @@ func TestCachedUsageFollowsReports(t *testing.T) {
 }
 
 func TestIdlePlanningReadsNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		f := newFarm(t, 10, 2)
 		f.run(2)
 		f.state.views = 0
@@ -169,7 +169,7 @@ func TestIdlePlanningReadsNothing(t *testing.T) {
 }
 
 func TestOnlyUrgentChangesArePlannedAtOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		f := newFarm(t, 10, 12)
 		f.run(3)
 		f.state.views = 0

@@ -6,10 +6,10 @@ import (
 	"log/slog"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/raftmeta/internal/control/controltest"
 	"github.com/claudefs/claudefs/wire"
@@ -46,7 +46,7 @@ func runFor(t *testing.T, s *Service, seconds int, nodes ...cfs.NodeID) {
 }
 
 func TestSilentDeviceLeavesTheWritableGroups(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		s := newTestService(t)
 		runFor(t, s, 1, 1, 2, 3)
 		for _, step := range []struct {

@@ -5,10 +5,10 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/control/controltest"
@@ -47,7 +47,7 @@ func TestCreateVolumeAndItsDirectory(t *testing.T) {
 }
 
 func TestScheduleKeepsTheNewestSnapshots(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		s, log := newTestService(t)
 		mustServe(t, s, cfs.Op{Kind: cfs.OpSetSchedule, Ino: cfs.RootIno, Name: "h", Index: uint64(time.Hour), Flags: 2})
 		go s.Run(t.Context())
@@ -64,7 +64,7 @@ func TestScheduleKeepsTheNewestSnapshots(t *testing.T) {
 }
 
 func TestStatusReportsFailingSchedule(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		s, _ := newTestService(t)
 		mustServe(t, s, cfs.Op{Kind: cfs.OpSetSchedule, Ino: cfs.RootIno, Name: "h", Index: uint64(time.Hour), Flags: 1})
 		if _, err := s.ensureDir(t.Context(), cfs.RootIno, cfs.SnapshotsDirName); err != nil {
@@ -81,7 +81,7 @@ func TestStatusReportsFailingSchedule(t *testing.T) {
 }
 
 func TestIdleSchedulesReadEachSnapshotOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		const schedules = 50
 		s, log := newTestService(t)
 		for i := range schedules {

@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
 
@@ -184,7 +184,7 @@ func (d delayed) Call(ctx context.Context, bulk bool, request []byte) ([]byte, e
 
 // TestRun runs the real loops in virtual time, in which only the path takes any.
 func TestRun(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		const delay = 20 * time.Millisecond
 		a, b := newTestSite(t, 0), newTestSite(t, 1)
 		a.sh("write old 0")

@@ -299,7 +299,7 @@ func TestKilledApplierDropsWhatItHasStaged(t *testing.T) {
 
 // The writer supersedes each version before it can arrive.
 func TestFileThatNeverRestsDoesNotStarveTheStream(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		const delay, every, rounds = 50 * time.Millisecond, 10 * time.Millisecond, 200
 		const lagging = int((2*maxExtensions + 3) * 2 * delay / every)
 		a, b := newPair(t)

@@ -4,15 +4,15 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ctxtime"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestUnreadableStripesFailQuickly(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		const readTimeout = 10 * time.Second
 		var u unreadable
 		wantFailureAfter := func(what string, stripe uint64, want time.Duration) {

@@ -3,12 +3,13 @@ package harness
 import (
 	"path/filepath"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestBudgetWaitsForAWholeShare(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		b := cpuBudget{filepath.Join(t.TempDir(), "budget"), 2 * busyShare}
 		start := time.Now()
 		for i := range b.size / IdleShare {

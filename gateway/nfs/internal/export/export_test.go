@@ -8,12 +8,12 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 var env nfstest.Env
@@ -96,7 +96,7 @@ func TestResolveGroups(t *testing.T) {
 	if groups, known := systemGroups(0); !known || !slices.Contains(groups, 0) {
 		t.Errorf("the groups of root are %v, %v", groups, known)
 	}
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		lookups := 0
 		cache := newGroupCache(func(uid uint32) ([]uint32, bool) { lookups++; return make([]uint32, 40), uid == 1 })
 		e := &Export{Config: Config{ResolveGroups: true}, table: &Table{groups: cache}}

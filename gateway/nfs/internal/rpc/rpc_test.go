@@ -10,7 +10,6 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/internal/invariants"
@@ -222,7 +221,9 @@ func TestClientThatNeverReadsKeepsToItsShare(t *testing.T) {
 	testkit.Eventually(t, "all is released", func() bool { return s.Stats() == Stats{Conns: 1} })
 }
 
-func TestStalledConnectionsAreClosed(t *testing.T) { synctest.Test(t, testStalledConnectionsAreClosed) }
+func TestStalledConnectionsAreClosed(t *testing.T) {
+	testkit.Bubble(t, testStalledConnectionsAreClosed)
+}
 
 func testStalledConnectionsAreClosed(t *testing.T) {
 	s := newServer(t, Config{StallTimeout: 120 * time.Millisecond})
@@ -232,7 +233,7 @@ func testStalledConnectionsAreClosed(t *testing.T) {
 	testkit.Eventually(t, "both are closed", func() bool { return s.Stats() == Stats{Conns: 1, Stalled: 2} })
 }
 
-func TestStallEndsEarlyIfOthersWait(t *testing.T) { synctest.Test(t, testStallEndsEarlyIfOthersWait) }
+func TestStallEndsEarlyIfOthersWait(t *testing.T) { testkit.Bubble(t, testStallEndsEarlyIfOthersWait) }
 
 func testStallEndsEarlyIfOthersWait(t *testing.T) {
 	s := newServer(t, Config{MemoryBytes: 1, StallTimeout: 15 * time.Second})
