@@ -103,18 +103,26 @@ func (s *Service) quorumRisk(ctx context.Context, l loss, absent map[cfs.NodeID]
 	// Raft clears Active periodically, so a single sample can miss a reachable voter.
 	ctxtime.Sleep(ctx, 3*s.cfg.RaftHeartbeat)
 	again, _, err := s.raft.Progress(ctx)
+	return quorumShortfall(s.log.Roster(), l.leaves, func(id cfs.NodeID) bool {
+		p := again[id]
+		p.Active = p.Active || progress[id].Active
+		return (id == s.cfg.NodeID || p.current(commit)) && id != l.stops && absent[id] == ""
+	}), err
+}
+
+// quorumShortfall returns how the voters other than leaves lack a quorum, or "" if they have one.
+func quorumShortfall(r *control.Roster, leaves cfs.NodeID, available func(cfs.NodeID) bool) string {
 	ready, all := 0, 0
-	for _, m := range s.log.Roster().Members {
-		if m.Learner || m.ID == l.leaves {
+	for _, m := range r.Members {
+		if m.Learner || m.ID == leaves {
 			continue
 		}
-		current := m.ID == s.cfg.NodeID || (progress[m.ID].Active || again[m.ID].Active) && again[m.ID].Match+maxLag >= commit
-		if all++; current && m.ID != l.stops && absent[m.ID] == "" {
+		if all++; available(m.ID) {
 			ready++
 		}
 	}
 	if ready > all/2 {
-		return "", err
+		return ""
 	}
-	return fmt.Sprintf("leave %d of %d voters available and up to date, which is not a quorum", ready, all), err
+	return fmt.Sprintf("leave %d of %d voters available and up to date, which is not a quorum", ready, all)
 }

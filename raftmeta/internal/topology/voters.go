@@ -40,6 +40,9 @@ type Progress struct {
 	Active bool   // the member has responded recently
 }
 
+// current reports whether the member responds and has nearly all entries up to commit.
+func (p Progress) current(commit uint64) bool { return p.Active && p.Match+maxLag >= commit }
+
 // addVoter adds a node as a learner. PromoteLearners completes the change.
 func (s *Service) addVoter(ctx context.Context, m *cfs.Map, r *control.Roster, id, replaces cfs.NodeID) (string, error) {
 	n, hb := control.FindNode(m, id), s.lastHeartbeat(id)
@@ -88,7 +91,7 @@ func (s *Service) removeVoter(ctx context.Context, req *Request, r *control.Rost
 }
 
 // PromoteLearners is the task that promotes a learner once it has caught up, and then removes the
-// voter that it replaces.
+// voter that it replaces, once the other voters have a quorum without it.
 func (s *Service) PromoteLearners(ctx context.Context) error {
 	r := s.log.Roster()
 	pending := slices.ContainsFunc(r.Members, func(m fsm.Member) bool { return m.Learner || m.Replaces != 0 })
@@ -99,13 +102,14 @@ func (s *Service) PromoteLearners(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	available := func(id cfs.NodeID) bool { return id == s.cfg.NodeID || progress[id].current(commit) }
 	for _, m := range r.Members {
 		switch p := progress[m.ID]; {
-		case m.Learner && m.Replica != (cfs.UUID{}) && p.Active && p.Match+maxLag >= commit && p.Match > 0:
+		case m.Learner && m.Replica != (cfs.UUID{}) && p.current(commit) && p.Match > 0:
 			m.Learner = false
 			s.cfg.Logger.Info("promoting a learner that has caught up", "learner", m.ID)
 			return s.raft.SetMember(ctx, m)
-		case !m.Learner && m.Replaces != 0:
+		case !m.Learner && m.Replaces != 0 && quorumShortfall(r, m.Replaces, available) == "":
 			return s.raft.RemoveMember(ctx, m.Replaces)
 		}
 	}
