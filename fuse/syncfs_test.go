@@ -23,7 +23,7 @@ func TestSyncFS(t *testing.T) {
 			}
 			return nil
 		}
-		if got := fs.SyncFS(&gofuse.InHeader{}); got != gofuse.Status(want) || calls != 1 {
+		if got := fs.SyncFS(nil, &gofuse.InHeader{}); got != gofuse.Status(want) || calls != 1 {
 			t.Errorf("got %v after %d calls, want errno %d", got, calls, want)
 		}
 	}

@@ -51,8 +51,8 @@ func (fs *fileSystem) commitClosed(r *request, h *openFile) error {
 
 // SyncFS commits all dirty data and queued namespace operations. The kernel has already written
 // back its own dirty pages.
-func (fs *fileSystem) SyncFS(h *gofuse.InHeader) gofuse.Status {
-	r := fs.begin(opSyncFS, nil, h)
+func (fs *fileSystem) SyncFS(cancel <-chan struct{}, h *gofuse.InHeader) gofuse.Status {
+	r := fs.begin(opSyncFS, cancel, h)
 	return r.end(syncMount(r))
 }
 

@@ -74,7 +74,7 @@ type devWorker struct {
 
 func newDev(cfg Config, fs FileSystem) *Dev {
 	return &Dev{
-		cfg: cfg, fs: fs, server: gofuse.NewProtocolServer(fs, &cfg.Options),
+		cfg: cfg, fs: fs, server: newProtocolServer(fs, &cfg.Options),
 		maxIdle: min(max(runtime.GOMAXPROCS(0), minReaders), maxReaders),
 		workers: map[*devWorker]struct{}{}, ended: make(chan struct{}),
 	}
@@ -214,7 +214,7 @@ func (d *Dev) handle(w *devWorker, request []byte) {
 	reply := (*buf)[replyOffset:]
 	n, status := 0, gofuse.EIO
 	if !mayHaveTakenEffect(request) {
-		n, status = d.server.HandleRequest([][]byte{request}, [][]byte{reply})
+		n, status = serve(d.server, [][]byte{request}, [][]byte{reply})
 	}
 	switch {
 	case !status.Ok():

@@ -151,26 +151,57 @@ func TestRaisePageLimit(t *testing.T) {
 	}
 }
 
-// syncFS answers SYNCFS with a fixed status.
+// syncFS serves SYNCFS with a function.
 type syncFS struct {
 	FileSystem
-	status gofuse.Status
+	serve func(cancel <-chan struct{}, h *gofuse.InHeader) gofuse.Status
 }
 
-func (fs syncFS) SyncFS(*gofuse.InHeader) gofuse.Status { return fs.status }
+func (syncFS) String() string { return "test" }
 
-// TestSyncFS gives the io_uring transport a SYNCFS request, which not every kernel sends.
-func TestSyncFS(t *testing.T) {
-	const unique = 42
+func (syncFS) Init(*gofuse.Server) {}
+
+func (fs syncFS) SyncFS(cancel <-chan struct{}, h *gofuse.InHeader) gofuse.Status {
+	return fs.serve(cancel, h)
+}
+
+// Not every kernel sends SYNCFS, so the test builds the request.
+func TestSyncFSHasCallerAndCanBeInterrupted(t *testing.T) {
+	const unique, pid, pidAt = 42, 7, 32
 	in, reply := make([]byte, inHeaderBytes), make([]byte, outHeaderBytes)
 	binary.LittleEndian.PutUint32(in[opcodeAt:], opSyncFS)
 	binary.LittleEndian.PutUint64(in[uniqueAt:], unique)
-	for _, want := range []unix.Errno{0, unix.ENOSPC} {
-		u := &uring{fs: syncFS{status: gofuse.Status(want)}}
-		n := u.handle([][]byte{in, make([]byte, 8)}, reply, nil)
-		if n != outHeaderBytes || replyErrno(reply) != want || uniqueOf(reply) != unique {
-			t.Errorf("reply %x, want errno %d", reply[:n], want)
+	binary.LittleEndian.PutUint32(in[pidAt:], pid)
+	u := &uring{}
+	u.server = newProtocolServer(syncFS{serve: func(cancel <-chan struct{}, h *gofuse.InHeader) gofuse.Status {
+		if h.Pid != pid || !interrupt(u.server, unique) {
+			t.Errorf("the request has PID %d, or cannot be interrupted", h.Pid)
+			return gofuse.OK
 		}
+		<-cancel
+		return gofuse.EINTR
+	}}, &gofuse.MountOptions{})
+	n := u.handle([][]byte{in, make([]byte, 8)}, reply, nil)
+	if n != outHeaderBytes || replyErrno(reply) != unix.EINTR || uniqueOf(reply) != unique {
+		t.Errorf("reply %x, want EINTR", reply[:n])
+	}
+}
+
+func TestDevNegotiatesSyncFSWithoutRequiringItOfSuccessors(t *testing.T) {
+	const capInitExt = 1 << 30
+	request := make([]byte, inHeaderBytes+64)
+	binary.LittleEndian.PutUint32(request, uint32(len(request)))
+	binary.LittleEndian.PutUint32(request[opcodeAt:], opInit)
+	for i, field := range []uint32{7, 45, 0, capInitExt, capSyncFS >> 32} {
+		binary.LittleEndian.PutUint32(request[inHeaderBytes+4*i:], field)
+	}
+	d := newDev(Config{}, syncFS{})
+	_, reply, err := negotiate(d.server, request)
+	check(t, err)
+	d.initReply = reply
+	saved, _ := initTerms(d.State().InitReply)
+	if flags, _ := initTerms(reply); flags&capSyncFS == 0 || saved != flags&^capSyncFS {
+		t.Errorf("negotiated %#x, saved %#x", flags, saved)
 	}
 }
 

@@ -30,6 +30,7 @@ const (
 	opListXattr   = 23
 	opInit        = 26
 	opReadDir     = 28
+	opFsyncDir    = 30
 	opSetLk       = 32
 	opSetLkw      = 33
 	opInterrupt   = 36

@@ -53,7 +53,7 @@ func (s *DevState) Validate() error {
 
 // State returns the state of a transport that is paused, or not serving yet.
 func (d *Dev) State() DevState {
-	s := DevState{d.initRequest, d.initReply, make([][LockRequestBytes]byte, len(d.deferred))}
+	s := DevState{d.initRequest, withoutSyncFS(d.initReply), make([][LockRequestBytes]byte, len(d.deferred))}
 	for i, request := range d.deferred {
 		copy(s.Locks[i][:], request)
 	}

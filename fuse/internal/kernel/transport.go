@@ -23,8 +23,8 @@ type FileSystem interface {
 	gofuse.RawFileSystem
 	// Connect is called before the first request. The file system must close c.
 	Connect(c *Conn)
-	// SyncFS serves SYNCFS. go-fuse does not dispatch it, so only io_uring negotiates it.
-	SyncFS(h *gofuse.InHeader) gofuse.Status
+	// SyncFS serves SYNCFS, which gofuse.RawFileSystem lacks.
+	SyncFS(cancel <-chan struct{}, h *gofuse.InHeader) gofuse.Status
 	// OpenInodes returns up to n regular files that are open.
 	OpenInodes(n int) []cfs.Ino
 }

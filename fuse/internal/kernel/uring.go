@@ -21,8 +21,6 @@ const (
 	maxStrays = 64
 	// interruptTries bounds the retries of an INTERRUPT that has overtaken its request.
 	interruptTries = 10
-	// capSyncFS is FUSE_HAS_SYNCFS. The kernel offers it only to a privileged daemon.
-	capSyncFS = 1 << 44
 )
 
 // uring is the io_uring transport. See Documentation/filesystems/fuse/fuse-io-uring.rst in Linux.
@@ -61,8 +59,8 @@ func (u *uring) start(mount func() (int, error)) error {
 	if u.depth, err = queueDepth(cpus, u.cfg.RequestBytes, u.cfg.ForceURing); err != nil {
 		return err
 	}
-	u.cfg.Options.ExtraCapabilities |= gofuse.CAP_OVER_IO_URING | capSyncFS
-	u.server = gofuse.NewProtocolServer(u.fs, &u.cfg.Options)
+	u.cfg.Options.ExtraCapabilities |= gofuse.CAP_OVER_IO_URING
+	u.server = newProtocolServer(u.fs, &u.cfg.Options)
 	u.ready, u.mounted = make(chan error, cpus*initialThreads), make(chan struct{})
 	u.started, u.payloadBytes = make(chan struct{}), cmp.Or(u.cfg.PayloadBytes, payloadBytes(os.Getpagesize()))
 	u.strays, u.async = make(chan struct{}, maxStrays), map[uint64]struct{}{}
@@ -179,10 +177,7 @@ func (u *uring) readDev() error {
 // in payload. If go-fuse gives no reply, it is EIO.
 func (u *uring) handle(in [][]byte, head, payload []byte) int {
 	unique := uniqueOf(in[0]) // The reply may overwrite it.
-	if opcodeOf(in[0]) == opSyncFS {
-		return putError(head, unique, unix.Errno(u.fs.SyncFS(&gofuse.InHeader{Unique: unique})))
-	}
-	n, _ := u.server.HandleRequest(in, [][]byte{head, payload})
+	n, _ := serve(u.server, in, [][]byte{head, payload})
 	if n < outHeaderBytes {
 		n = putError(head, unique, unix.EIO)
 	}
