@@ -75,6 +75,7 @@ func (n *inode) markClosedLocked() bool {
 	default:
 		n.closes = append(n.closes, closedData{m, q.Close(n.ino, n, d.bytesBetween(n.closes[last].upTo.seq, m.seq), risk)})
 	}
+	n.recordLocked(0)
 	return true
 }
 

@@ -73,6 +73,7 @@ func (c *Client) locksLost(s *session.Session) {
 		n.mu.Lock()
 		if n.state.LoseLocks(s.ID, time.Now()) {
 			n.errs.record(cfs.Errorf("lock", cfs.NoSession, "locks were lost with session %d", s.ID))
+			n.recordLocked(0)
 		}
 		n.mu.Unlock()
 	}

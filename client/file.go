@@ -95,6 +95,7 @@ func (n *inode) opened(ctx context.Context, next []cfs.Ino) error {
 func (c *Client) OpenNew(a cfs.Attr, flags int) *File {
 	f := c.handle(c.open(a.Ino), flags)
 	f.n.observe(a)
+	f.n.setUnsynced(a.Size == 0)
 	if !f.n.holdsLease() {
 		f.n.register(c.ctx)
 	}
@@ -144,7 +145,7 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 		}
 	case f.flags&(unix.O_SYNC|unix.O_DSYNC) != 0:
 		err = f.Sync(ctx)
-	case at.tentative || !at.ranged && !f.n.mayBuffer(ctx):
+	case at.tentative || !at.ranged && !f.n.mayBuffer(ctx) || !f.n.isRecorded():
 		if err = f.n.sync(ctx); err == nil {
 			err = f.checkError(ctx, true)
 		}

@@ -69,6 +69,7 @@ func (n *inode) sync(ctx context.Context) error {
 	if err := n.flush(ctx); err != nil {
 		return err
 	}
+	n.setUnsynced(false)
 	return n.c.queue.Await(ctx, n.ino)
 }
 
@@ -147,6 +148,7 @@ func (n *inode) movedLocked() {
 		n.checkWriteBackLocked()
 	}
 	n.updateClosesLocked()
+	n.recordLocked(0)
 	n.moved.Notify()
 }
 

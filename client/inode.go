@@ -40,6 +40,7 @@ type inode struct {
 	gone       bool // this client has removed its last name
 	dirty      dirtyData
 	errs       writeErrors
+	record     inodeRecord
 	commit     *commit         // the one that is queued or in flight, or nil
 	closes     []closedData    // oldest first
 	waiters    int             // for a commit

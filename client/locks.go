@@ -63,8 +63,8 @@ func (c *Client) ReclaimLock(ctx context.Context, i cfs.Ino, l cfs.Lock) error {
 	if level := c.maps.Current().Level; level < cfs.LevelGateways {
 		return cfs.Errorf(op, cfs.NoLease, "needs feature level %d, but the cluster is at level %d", cfs.LevelGateways, level)
 	}
-	if l.Kind != cfs.LockPosix || l.Type == cfs.LockNone {
-		return cfs.Errorf(op, cfs.Invalid, "only a byte-range lock can be reclaimed")
+	if l.Type == cfs.LockNone {
+		return cfs.Errorf(op, cfs.Invalid, "an unlock cannot be reclaimed")
 	}
 	if c.inodes.has(i, coherence.LocalLocks) {
 		return nil

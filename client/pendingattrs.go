@@ -135,6 +135,9 @@ func (n *inode) deferAttrs(mask cfs.SetMask, a *cfs.Attr, allocate uint64) (cfs.
 	if allocate > 0 && (d.seq > 0 || n.attr.Blocks > 0) || d.pending.allocated > 0 && d.seq > maxOpenChunks {
 		return cfs.Attr{}, false
 	}
+	if !n.recordLocked(attrsPending(mask)) {
+		return cfs.Attr{}, false
+	}
 	d.pending.allocated = max(d.pending.allocated, allocate)
 	now := time.Now()
 	if d.pending.mask == 0 {

@@ -43,6 +43,7 @@ func (c *Client) sendBatch(b *commitqueue.Batch) {
 			} else {
 				c.writeBehind.committed(v, &res[0], g, leased)
 			}
+			c.recording.removeOp(v)
 		}
 	})
 }

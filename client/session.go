@@ -33,6 +33,7 @@ func (c *Client) report(req *wirepb.Heartbeat, withOpens bool) {
 		}
 	}
 	req.LazyDirTimes, req.Activity, req.Overtaking = c.cfg.LazyDirTimes, c.stats.activity.report(), c.overtaking.isSet()
+	c.recording.heartbeat(&c.core, req)
 	if req.Unreachable = c.stripes.Unreachable(); withOpens {
 		opens, written := c.inodes.opens()
 		req.Opens, req.Written = opens, uint32(written)

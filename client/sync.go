@@ -42,7 +42,11 @@ func (f *timedFlag) isSet() bool {
 func (c *Client) SyncAll(ctx context.Context) error {
 	all := c.inodes.all()
 	err := c.commitAll(ctx, all)
+	committed := err == nil
 	for _, n := range all {
+		if committed {
+			n.setUnsynced(false)
+		}
 		err = cmp.Or(err, n.peekError())
 	}
 	return err

@@ -127,6 +127,7 @@ func (t *inodeTable) settleLocked(m map[cfs.Ino]*inode, n *inode) {
 		t.retained.Add(-1)
 	}
 	n.c.cache.NoteEvicted(n.ino)
+	n.dropRecord()
 	delete(m, n.ino)
 }
 

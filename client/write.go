@@ -168,4 +168,5 @@ func (n *inode) appendChunkLocked(k *chunk) {
 	d.seq++
 	k.born, k.seq = time.Now(), d.seq
 	d.chunks = append(d.chunks, k)
+	n.recordLocked(0)
 }

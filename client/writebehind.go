@@ -34,6 +34,7 @@ type writeBehind struct {
 type queuedOp struct {
 	commitqueue.Entry
 	effects []effect
+	records opRecords
 }
 
 // effect is the change that a queued operation makes to one inode.
@@ -97,7 +98,8 @@ func (wb *writeBehind) push(p *queuedOp, apply func() bool) bool {
 	for _, on := range p.effects {
 		p.Inodes = append(p.Inodes, on.ino)
 	}
-	if !wb.queue.Push(&p.Entry, apply) {
+	if !wb.recording.addOp(p) || !wb.queue.Push(&p.Entry, apply) {
+		wb.recording.removeOp(p)
 		return false
 	}
 	wb.stats.behindOps.Add(1)

@@ -63,6 +63,14 @@ func (o *observer) Heartbeat(m *wirepb.Heartbeat, from *wire.Peer) {
 	if o.clients.Heartbeat(m, from, time.Now()) {
 		o.history.Add(wire.EventFailure, "client %q removes files before it has stored earlier closed ones, because the cluster is full", from.Name)
 	}
+	switch r := o.clients.Recovery(m); {
+	case r == nil:
+	case r.LostInodes == 0 && r.LostLocks == 0:
+		o.history.Add(wire.EventFailure, "client %q was recovered from a crash, and may have lost unsynced changes", from.Name)
+	default:
+		o.history.Add(wire.EventFailure, "client %q lost work with its daemon (files and directories with unsynced changes: %d, locked files: %d); its log names them",
+			from.Name, r.LostInodes, r.LostLocks)
+	}
 }
 
 // watch records changes of the map, of the clients and of the contact with the leader, until ctx

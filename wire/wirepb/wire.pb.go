@@ -73,7 +73,7 @@ func (x AccessKeys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessKeys_Action.Descriptor instead.
 func (AccessKeys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70, 0}
 }
 
 type Backup_Action int32
@@ -128,7 +128,7 @@ func (x Backup_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Backup_Action.Descriptor instead.
 func (Backup_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72, 0}
 }
 
 type Keys_Action int32
@@ -180,7 +180,7 @@ func (x Keys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Keys_Action.Descriptor instead.
 func (Keys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74, 0}
 }
 
 // Hello opens every connection, in both directions.
@@ -6279,6 +6279,7 @@ type Heartbeat struct {
 	Demand            *RateLimit             `protobuf:"bytes,18,opt,name=demand,proto3" json:"demand,omitempty"`                                                   // of a limited session; all bits are set where it has had to wait
 	Activity          *Activity              `protobuf:"bytes,20,opt,name=activity,proto3" json:"activity,omitempty"`                                               // from a client: since its last report
 	Overtaking        bool                   `protobuf:"varint,21,opt,name=overtaking,proto3" json:"overtaking,omitempty"`                                          // from a client: full devices have just made it remove files before it stored closed data
+	MountRecovery     *MountRecovery         `protobuf:"bytes,40,opt,name=mount_recovery,json=mountRecovery,proto3" json:"mount_recovery,omitempty"`                // from a client, for some seconds after it has recovered a mount with losses
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -6453,6 +6454,66 @@ func (x *Heartbeat) GetOvertaking() bool {
 	return false
 }
 
+func (x *Heartbeat) GetMountRecovery() *MountRecovery {
+	if x != nil {
+		return x.MountRecovery
+	}
+	return nil
+}
+
+// MountRecovery counts what a mount lost with its daemon. If both are 0, the losses are unknown.
+type MountRecovery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	LostInodes    uint32                 `protobuf:"varint,1,opt,name=lost_inodes,json=lostInodes,proto3" json:"lost_inodes,omitempty"` // files and directories with uncommitted changes
+	LostLocks     uint32                 `protobuf:"varint,2,opt,name=lost_locks,json=lostLocks,proto3" json:"lost_locks,omitempty"`    // files whose locks could not be resumed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MountRecovery) Reset() {
+	*x = MountRecovery{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MountRecovery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MountRecovery) ProtoMessage() {}
+
+func (x *MountRecovery) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MountRecovery.ProtoReflect.Descriptor instead.
+func (*MountRecovery) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
+}
+
+func (x *MountRecovery) GetLostInodes() uint32 {
+	if x != nil {
+		return x.LostInodes
+	}
+	return 0
+}
+
+func (x *MountRecovery) GetLostLocks() uint32 {
+	if x != nil {
+		return x.LostLocks
+	}
+	return 0
+}
+
 // Gateway describes a protocol gateway. The leader fills in session and name.
 type Gateway struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6467,7 +6528,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6479,7 +6540,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6492,7 +6553,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Gateway) GetSession() uint64 {
@@ -6540,7 +6601,7 @@ type Gateways struct {
 
 func (x *Gateways) Reset() {
 	*x = Gateways{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6552,7 +6613,7 @@ func (x *Gateways) String() string {
 func (*Gateways) ProtoMessage() {}
 
 func (x *Gateways) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6565,7 +6626,7 @@ func (x *Gateways) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateways.ProtoReflect.Descriptor instead.
 func (*Gateways) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Gateways) GetKeyPurpose() string {
@@ -6585,7 +6646,7 @@ type GatewaysReply struct {
 
 func (x *GatewaysReply) Reset() {
 	*x = GatewaysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6597,7 +6658,7 @@ func (x *GatewaysReply) String() string {
 func (*GatewaysReply) ProtoMessage() {}
 
 func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6610,7 +6671,7 @@ func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewaysReply.ProtoReflect.Descriptor instead.
 func (*GatewaysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *GatewaysReply) GetGateways() []*Gateway {
@@ -6643,7 +6704,7 @@ type AccessKey struct {
 
 func (x *AccessKey) Reset() {
 	*x = AccessKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6655,7 +6716,7 @@ func (x *AccessKey) String() string {
 func (*AccessKey) ProtoMessage() {}
 
 func (x *AccessKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6668,7 +6729,7 @@ func (x *AccessKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
 func (*AccessKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *AccessKey) GetId() string {
@@ -6731,7 +6792,7 @@ type AccessKeys struct {
 
 func (x *AccessKeys) Reset() {
 	*x = AccessKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6743,7 +6804,7 @@ func (x *AccessKeys) String() string {
 func (*AccessKeys) ProtoMessage() {}
 
 func (x *AccessKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6756,7 +6817,7 @@ func (x *AccessKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeys.ProtoReflect.Descriptor instead.
 func (*AccessKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *AccessKeys) GetAction() AccessKeys_Action {
@@ -6782,7 +6843,7 @@ type AccessKeysReply struct {
 
 func (x *AccessKeysReply) Reset() {
 	*x = AccessKeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6794,7 +6855,7 @@ func (x *AccessKeysReply) String() string {
 func (*AccessKeysReply) ProtoMessage() {}
 
 func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6807,7 +6868,7 @@ func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeysReply.ProtoReflect.Descriptor instead.
 func (*AccessKeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *AccessKeysReply) GetKeys() []*AccessKey {
@@ -6835,7 +6896,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6847,7 +6908,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6860,7 +6921,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Backup) GetAction() Backup_Action {
@@ -6931,7 +6992,7 @@ type BackupReply struct {
 
 func (x *BackupReply) Reset() {
 	*x = BackupReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6943,7 +7004,7 @@ func (x *BackupReply) String() string {
 func (*BackupReply) ProtoMessage() {}
 
 func (x *BackupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6956,7 +7017,7 @@ func (x *BackupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReply.ProtoReflect.Descriptor instead.
 func (*BackupReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *BackupReply) GetData() []byte {
@@ -6992,7 +7053,7 @@ type Keys struct {
 
 func (x *Keys) Reset() {
 	*x = Keys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7004,7 +7065,7 @@ func (x *Keys) String() string {
 func (*Keys) ProtoMessage() {}
 
 func (x *Keys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7017,7 +7078,7 @@ func (x *Keys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Keys.ProtoReflect.Descriptor instead.
 func (*Keys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Keys) GetAction() Keys_Action {
@@ -7055,7 +7116,7 @@ type KeysReply struct {
 
 func (x *KeysReply) Reset() {
 	*x = KeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7067,7 +7128,7 @@ func (x *KeysReply) String() string {
 func (*KeysReply) ProtoMessage() {}
 
 func (x *KeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7080,7 +7141,7 @@ func (x *KeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeysReply.ProtoReflect.Descriptor instead.
 func (*KeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *KeysReply) GetGroups() []*GroupKey {
@@ -7137,7 +7198,7 @@ type GroupKey struct {
 
 func (x *GroupKey) Reset() {
 	*x = GroupKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7149,7 +7210,7 @@ func (x *GroupKey) String() string {
 func (*GroupKey) ProtoMessage() {}
 
 func (x *GroupKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7162,7 +7223,7 @@ func (x *GroupKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupKey.ProtoReflect.Descriptor instead.
 func (*GroupKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *GroupKey) GetGroup() uint32 {
@@ -7204,7 +7265,7 @@ type DataKey struct {
 
 func (x *DataKey) Reset() {
 	*x = DataKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7216,7 +7277,7 @@ func (x *DataKey) String() string {
 func (*DataKey) ProtoMessage() {}
 
 func (x *DataKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7229,7 +7290,7 @@ func (x *DataKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataKey.ProtoReflect.Descriptor instead.
 func (*DataKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *DataKey) GetId() uint32 {
@@ -7305,7 +7366,7 @@ type ServerKeys struct {
 
 func (x *ServerKeys) Reset() {
 	*x = ServerKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7317,7 +7378,7 @@ func (x *ServerKeys) String() string {
 func (*ServerKeys) ProtoMessage() {}
 
 func (x *ServerKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7330,7 +7391,7 @@ func (x *ServerKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerKeys.ProtoReflect.Descriptor instead.
 func (*ServerKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ServerKeys) GetNode() uint32 {
@@ -7359,7 +7420,7 @@ type KeyReport struct {
 
 func (x *KeyReport) Reset() {
 	*x = KeyReport{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7371,7 +7432,7 @@ func (x *KeyReport) String() string {
 func (*KeyReport) ProtoMessage() {}
 
 func (x *KeyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7384,7 +7445,7 @@ func (x *KeyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyReport.ProtoReflect.Descriptor instead.
 func (*KeyReport) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *KeyReport) GetMasterKey() []byte {
@@ -7422,7 +7483,7 @@ type SpaceRequest struct {
 
 func (x *SpaceRequest) Reset() {
 	*x = SpaceRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7434,7 +7495,7 @@ func (x *SpaceRequest) String() string {
 func (*SpaceRequest) ProtoMessage() {}
 
 func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7447,7 +7508,7 @@ func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRequest.ProtoReflect.Descriptor instead.
 func (*SpaceRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *SpaceRequest) GetSpent() uint64 {
@@ -7490,7 +7551,7 @@ type SpaceGrant struct {
 
 func (x *SpaceGrant) Reset() {
 	*x = SpaceGrant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7502,7 +7563,7 @@ func (x *SpaceGrant) String() string {
 func (*SpaceGrant) ProtoMessage() {}
 
 func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7515,7 +7576,7 @@ func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceGrant.ProtoReflect.Descriptor instead.
 func (*SpaceGrant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *SpaceGrant) GetLimit() uint64 {
@@ -7559,7 +7620,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7571,7 +7632,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7584,7 +7645,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Replica) GetNext() []byte {
@@ -7627,7 +7688,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7639,7 +7700,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7652,7 +7713,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Fill) GetPg() uint32 {
@@ -7692,7 +7753,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7704,7 +7765,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7717,7 +7778,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *HeartbeatReply) GetMapVersion() uint64 {
@@ -7787,7 +7848,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7799,7 +7860,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7812,7 +7873,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *StatusRequest) GetBrief() bool {
@@ -7858,7 +7919,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7870,7 +7931,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7883,7 +7944,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -8086,7 +8147,7 @@ type FileBackup struct {
 
 func (x *FileBackup) Reset() {
 	*x = FileBackup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8098,7 +8159,7 @@ func (x *FileBackup) String() string {
 func (*FileBackup) ProtoMessage() {}
 
 func (x *FileBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8111,7 +8172,7 @@ func (x *FileBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileBackup.ProtoReflect.Descriptor instead.
 func (*FileBackup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *FileBackup) GetCreatedNs() int64 {
@@ -8155,7 +8216,7 @@ type Admin struct {
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8167,7 +8228,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8180,7 +8241,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -8314,7 +8375,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8326,7 +8387,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8339,7 +8400,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -8385,7 +8446,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8397,7 +8458,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8410,7 +8471,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -8469,7 +8530,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8481,7 +8542,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8494,7 +8555,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *OpStats) GetName() string {
@@ -8542,7 +8603,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8554,7 +8615,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8567,7 +8628,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -8597,7 +8658,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8609,7 +8670,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8622,7 +8683,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -8663,7 +8724,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8675,7 +8736,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8688,7 +8749,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -8708,7 +8769,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8720,7 +8781,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8733,7 +8794,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -8767,7 +8828,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8779,7 +8840,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8792,7 +8853,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -8865,7 +8926,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8877,7 +8938,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8890,7 +8951,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *OpStage) GetName() string {
@@ -8951,7 +9012,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8963,7 +9024,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8976,7 +9037,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -9089,7 +9150,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9101,7 +9162,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9114,7 +9175,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -9166,7 +9227,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9178,7 +9239,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9191,7 +9252,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -9346,7 +9407,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9358,7 +9419,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9371,7 +9432,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -9407,7 +9468,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9419,7 +9480,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9432,7 +9493,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Check) GetId() uint64 {
@@ -9459,7 +9520,7 @@ type Restripe struct {
 
 func (x *Restripe) Reset() {
 	*x = Restripe{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9471,7 +9532,7 @@ func (x *Restripe) String() string {
 func (*Restripe) ProtoMessage() {}
 
 func (x *Restripe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9484,7 +9545,7 @@ func (x *Restripe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restripe.ProtoReflect.Descriptor instead.
 func (*Restripe) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Restripe) GetWindow() *Window {
@@ -9503,7 +9564,7 @@ type RestripeReply struct {
 
 func (x *RestripeReply) Reset() {
 	*x = RestripeReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9515,7 +9576,7 @@ func (x *RestripeReply) String() string {
 func (*RestripeReply) ProtoMessage() {}
 
 func (x *RestripeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9528,7 +9589,7 @@ func (x *RestripeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestripeReply.ProtoReflect.Descriptor instead.
 func (*RestripeReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *RestripeReply) GetRewritten() bool {
@@ -9554,7 +9615,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9566,7 +9627,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9579,7 +9640,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -9649,7 +9710,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9661,7 +9722,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9674,7 +9735,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -9744,7 +9805,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9756,7 +9817,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9769,7 +9830,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -9839,7 +9900,7 @@ type SnapshotReply struct {
 
 func (x *SnapshotReply) Reset() {
 	*x = SnapshotReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9851,7 +9912,7 @@ func (x *SnapshotReply) String() string {
 func (*SnapshotReply) ProtoMessage() {}
 
 func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9864,7 +9925,7 @@ func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReply.ProtoReflect.Descriptor instead.
 func (*SnapshotReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SnapshotReply) GetWindow() uint32 {
@@ -9885,7 +9946,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9897,7 +9958,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9910,7 +9971,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -9948,7 +10009,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9960,7 +10021,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9973,7 +10034,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -10025,7 +10086,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10037,7 +10098,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10050,7 +10111,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -10097,7 +10158,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10109,7 +10170,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10122,7 +10183,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -10142,7 +10203,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10154,7 +10215,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10167,7 +10228,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -10195,7 +10256,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10207,7 +10268,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10220,7 +10281,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -10256,7 +10317,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10268,7 +10329,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10281,7 +10342,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -10322,7 +10383,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10334,7 +10395,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10347,7 +10408,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -10377,7 +10438,7 @@ type SessionFault struct {
 
 func (x *SessionFault) Reset() {
 	*x = SessionFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10389,7 +10450,7 @@ func (x *SessionFault) String() string {
 func (*SessionFault) ProtoMessage() {}
 
 func (x *SessionFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10402,7 +10463,7 @@ func (x *SessionFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
 func (*SessionFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *SessionFault) GetSession() uint64 {
@@ -10444,7 +10505,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10456,7 +10517,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10469,7 +10530,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *FetchState) GetPiece() uint64 {
@@ -10498,7 +10559,7 @@ type ScheduleFailure struct {
 
 func (x *ScheduleFailure) Reset() {
 	*x = ScheduleFailure{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10510,7 +10571,7 @@ func (x *ScheduleFailure) String() string {
 func (*ScheduleFailure) ProtoMessage() {}
 
 func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10523,7 +10584,7 @@ func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
 func (*ScheduleFailure) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ScheduleFailure) GetPath() []byte {
@@ -11141,7 +11202,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"started_ns\x18\a \x01(\x10R\tstartedNs\x12\x1d\n" +
 	"\n" +
-	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\x85\x06\n" +
+	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xca\x06\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12'\n" +
 	"\x04node\x18\x02 \x01(\v2\x13.claudefs.wire.NodeR\x04node\x12/\n" +
@@ -11166,7 +11227,13 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\bactivity\x18\x14 \x01(\v2\x17.claudefs.wire.ActivityR\bactivity\x12\x1e\n" +
 	"\n" +
 	"overtaking\x18\x15 \x01(\bR\n" +
-	"overtaking\"\x8a\x01\n" +
+	"overtaking\x12C\n" +
+	"\x0emount_recovery\x18( \x01(\v2\x1c.claudefs.wire.MountRecoveryR\rmountRecovery\"O\n" +
+	"\rMountRecovery\x12\x1f\n" +
+	"\vlost_inodes\x18\x01 \x01(\rR\n" +
+	"lostInodes\x12\x1d\n" +
+	"\n" +
+	"lost_locks\x18\x02 \x01(\rR\tlostLocks\"\x8a\x01\n" +
 	"\aGateway\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1a\n" +
@@ -11565,7 +11632,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 119)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 120)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),  // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),      // 1: claudefs.wire.Backup.Action
@@ -11635,63 +11702,64 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*Settings)(nil),        // 65: claudefs.wire.Settings
 	(*Job)(nil),             // 66: claudefs.wire.Job
 	(*Heartbeat)(nil),       // 67: claudefs.wire.Heartbeat
-	(*Gateway)(nil),         // 68: claudefs.wire.Gateway
-	(*Gateways)(nil),        // 69: claudefs.wire.Gateways
-	(*GatewaysReply)(nil),   // 70: claudefs.wire.GatewaysReply
-	(*AccessKey)(nil),       // 71: claudefs.wire.AccessKey
-	(*AccessKeys)(nil),      // 72: claudefs.wire.AccessKeys
-	(*AccessKeysReply)(nil), // 73: claudefs.wire.AccessKeysReply
-	(*Backup)(nil),          // 74: claudefs.wire.Backup
-	(*BackupReply)(nil),     // 75: claudefs.wire.BackupReply
-	(*Keys)(nil),            // 76: claudefs.wire.Keys
-	(*KeysReply)(nil),       // 77: claudefs.wire.KeysReply
-	(*GroupKey)(nil),        // 78: claudefs.wire.GroupKey
-	(*DataKey)(nil),         // 79: claudefs.wire.DataKey
-	(*ServerKeys)(nil),      // 80: claudefs.wire.ServerKeys
-	(*KeyReport)(nil),       // 81: claudefs.wire.KeyReport
-	(*SpaceRequest)(nil),    // 82: claudefs.wire.SpaceRequest
-	(*SpaceGrant)(nil),      // 83: claudefs.wire.SpaceGrant
-	(*Replica)(nil),         // 84: claudefs.wire.Replica
-	(*Fill)(nil),            // 85: claudefs.wire.Fill
-	(*HeartbeatReply)(nil),  // 86: claudefs.wire.HeartbeatReply
-	(*StatusRequest)(nil),   // 87: claudefs.wire.StatusRequest
-	(*StatusReply)(nil),     // 88: claudefs.wire.StatusReply
-	(*FileBackup)(nil),      // 89: claudefs.wire.FileBackup
-	(*Admin)(nil),           // 90: claudefs.wire.Admin
-	(*AdminReply)(nil),      // 91: claudefs.wire.AdminReply
-	(*TopReply)(nil),        // 92: claudefs.wire.TopReply
-	(*OpStats)(nil),         // 93: claudefs.wire.OpStats
-	(*HotDir)(nil),          // 94: claudefs.wire.HotDir
-	(*Trace)(nil),           // 95: claudefs.wire.Trace
-	(*Slow)(nil),            // 96: claudefs.wire.Slow
-	(*SlowOp)(nil),          // 97: claudefs.wire.SlowOp
-	(*OpRecord)(nil),        // 98: claudefs.wire.OpRecord
-	(*OpStage)(nil),         // 99: claudefs.wire.OpStage
-	(*InspectReply)(nil),    // 100: claudefs.wire.InspectReply
-	(*FailedDevice)(nil),    // 101: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),      // 102: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),     // 103: claudefs.wire.ReportShard
-	(*Check)(nil),           // 104: claudefs.wire.Check
-	(*Restripe)(nil),        // 105: claudefs.wire.Restripe
-	(*RestripeReply)(nil),   // 106: claudefs.wire.RestripeReply
-	(*CheckReply)(nil),      // 107: claudefs.wire.CheckReply
-	(*Raft)(nil),            // 108: claudefs.wire.Raft
-	(*Snapshot)(nil),        // 109: claudefs.wire.Snapshot
-	(*SnapshotReply)(nil),   // 110: claudefs.wire.SnapshotReply
-	(*ShardKey)(nil),        // 111: claudefs.wire.ShardKey
-	(*PutShard)(nil),        // 112: claudefs.wire.PutShard
-	(*GetShard)(nil),        // 113: claudefs.wire.GetShard
-	(*GetShardReply)(nil),   // 114: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),    // 115: claudefs.wire.DeleteShards
-	(*ListShards)(nil),      // 116: claudefs.wire.ListShards
-	(*ShardInfo)(nil),       // 117: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil), // 118: claudefs.wire.ListShardsReply
-	(*SessionFault)(nil),    // 119: claudefs.wire.SessionFault
-	(*FetchState)(nil),      // 120: claudefs.wire.FetchState
-	(*ScheduleFailure)(nil), // 121: claudefs.wire.ScheduleFailure
-	(*Activity)(nil),        // 122: claudefs.wire.Activity
-	(*Outage)(nil),          // 123: claudefs.wire.Outage
-	(*Part)(nil),            // 124: claudefs.wire.Part
+	(*MountRecovery)(nil),   // 68: claudefs.wire.MountRecovery
+	(*Gateway)(nil),         // 69: claudefs.wire.Gateway
+	(*Gateways)(nil),        // 70: claudefs.wire.Gateways
+	(*GatewaysReply)(nil),   // 71: claudefs.wire.GatewaysReply
+	(*AccessKey)(nil),       // 72: claudefs.wire.AccessKey
+	(*AccessKeys)(nil),      // 73: claudefs.wire.AccessKeys
+	(*AccessKeysReply)(nil), // 74: claudefs.wire.AccessKeysReply
+	(*Backup)(nil),          // 75: claudefs.wire.Backup
+	(*BackupReply)(nil),     // 76: claudefs.wire.BackupReply
+	(*Keys)(nil),            // 77: claudefs.wire.Keys
+	(*KeysReply)(nil),       // 78: claudefs.wire.KeysReply
+	(*GroupKey)(nil),        // 79: claudefs.wire.GroupKey
+	(*DataKey)(nil),         // 80: claudefs.wire.DataKey
+	(*ServerKeys)(nil),      // 81: claudefs.wire.ServerKeys
+	(*KeyReport)(nil),       // 82: claudefs.wire.KeyReport
+	(*SpaceRequest)(nil),    // 83: claudefs.wire.SpaceRequest
+	(*SpaceGrant)(nil),      // 84: claudefs.wire.SpaceGrant
+	(*Replica)(nil),         // 85: claudefs.wire.Replica
+	(*Fill)(nil),            // 86: claudefs.wire.Fill
+	(*HeartbeatReply)(nil),  // 87: claudefs.wire.HeartbeatReply
+	(*StatusRequest)(nil),   // 88: claudefs.wire.StatusRequest
+	(*StatusReply)(nil),     // 89: claudefs.wire.StatusReply
+	(*FileBackup)(nil),      // 90: claudefs.wire.FileBackup
+	(*Admin)(nil),           // 91: claudefs.wire.Admin
+	(*AdminReply)(nil),      // 92: claudefs.wire.AdminReply
+	(*TopReply)(nil),        // 93: claudefs.wire.TopReply
+	(*OpStats)(nil),         // 94: claudefs.wire.OpStats
+	(*HotDir)(nil),          // 95: claudefs.wire.HotDir
+	(*Trace)(nil),           // 96: claudefs.wire.Trace
+	(*Slow)(nil),            // 97: claudefs.wire.Slow
+	(*SlowOp)(nil),          // 98: claudefs.wire.SlowOp
+	(*OpRecord)(nil),        // 99: claudefs.wire.OpRecord
+	(*OpStage)(nil),         // 100: claudefs.wire.OpStage
+	(*InspectReply)(nil),    // 101: claudefs.wire.InspectReply
+	(*FailedDevice)(nil),    // 102: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),      // 103: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),     // 104: claudefs.wire.ReportShard
+	(*Check)(nil),           // 105: claudefs.wire.Check
+	(*Restripe)(nil),        // 106: claudefs.wire.Restripe
+	(*RestripeReply)(nil),   // 107: claudefs.wire.RestripeReply
+	(*CheckReply)(nil),      // 108: claudefs.wire.CheckReply
+	(*Raft)(nil),            // 109: claudefs.wire.Raft
+	(*Snapshot)(nil),        // 110: claudefs.wire.Snapshot
+	(*SnapshotReply)(nil),   // 111: claudefs.wire.SnapshotReply
+	(*ShardKey)(nil),        // 112: claudefs.wire.ShardKey
+	(*PutShard)(nil),        // 113: claudefs.wire.PutShard
+	(*GetShard)(nil),        // 114: claudefs.wire.GetShard
+	(*GetShardReply)(nil),   // 115: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),    // 116: claudefs.wire.DeleteShards
+	(*ListShards)(nil),      // 117: claudefs.wire.ListShards
+	(*ShardInfo)(nil),       // 118: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil), // 119: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),    // 120: claudefs.wire.SessionFault
+	(*FetchState)(nil),      // 121: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil), // 122: claudefs.wire.ScheduleFailure
+	(*Activity)(nil),        // 123: claudefs.wire.Activity
+	(*Outage)(nil),          // 124: claudefs.wire.Outage
+	(*Part)(nil),            // 125: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
@@ -11784,61 +11852,62 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	64,  // 87: claudefs.wire.Map.sparse:type_name -> claudefs.wire.SparseMap
 	59,  // 88: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
 	60,  // 89: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
-	85,  // 90: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
-	84,  // 91: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
-	82,  // 92: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
-	68,  // 93: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
-	81,  // 94: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
+	86,  // 90: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
+	85,  // 91: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
+	83,  // 92: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
+	69,  // 93: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
+	82,  // 94: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
 	51,  // 95: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	122, // 96: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
-	68,  // 97: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
-	0,   // 98: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
-	71,  // 99: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
-	71,  // 100: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
-	1,   // 101: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
-	2,   // 102: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
-	78,  // 103: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
-	79,  // 104: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
-	80,  // 105: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
-	56,  // 106: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
-	81,  // 107: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
-	83,  // 108: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
-	51,  // 109: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
-	63,  // 110: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	21,  // 111: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	19,  // 112: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	68,  // 113: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	89,  // 114: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	119, // 115: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
-	123, // 116: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
-	14,  // 117: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
-	121, // 118: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
-	53,  // 119: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
-	51,  // 120: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
-	93,  // 121: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	94,  // 122: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	93,  // 123: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	97,  // 124: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	98,  // 125: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	99,  // 126: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	102, // 127: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	85,  // 128: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	101, // 129: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	124, // 130: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	111, // 131: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	18,  // 132: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	111, // 133: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	111, // 134: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	111, // 135: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	111, // 136: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	111, // 137: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	117, // 138: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	84,  // 139: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	140, // [140:140] is the sub-list for method output_type
-	140, // [140:140] is the sub-list for method input_type
-	140, // [140:140] is the sub-list for extension type_name
-	140, // [140:140] is the sub-list for extension extendee
-	0,   // [0:140] is the sub-list for field type_name
+	123, // 96: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	68,  // 97: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
+	69,  // 98: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
+	0,   // 99: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
+	72,  // 100: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
+	72,  // 101: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
+	1,   // 102: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
+	2,   // 103: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
+	79,  // 104: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
+	80,  // 105: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
+	81,  // 106: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
+	56,  // 107: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
+	82,  // 108: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
+	84,  // 109: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	51,  // 110: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
+	63,  // 111: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	21,  // 112: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	19,  // 113: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	69,  // 114: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
+	90,  // 115: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
+	120, // 116: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	124, // 117: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	14,  // 118: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
+	122, // 119: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	53,  // 120: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	51,  // 121: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	94,  // 122: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	95,  // 123: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	94,  // 124: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	98,  // 125: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	99,  // 126: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	100, // 127: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	103, // 128: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	86,  // 129: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	102, // 130: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	125, // 131: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	112, // 132: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	18,  // 133: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	112, // 134: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	112, // 135: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	112, // 136: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	112, // 137: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	112, // 138: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	118, // 139: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	85,  // 140: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	141, // [141:141] is the sub-list for method output_type
+	141, // [141:141] is the sub-list for method input_type
+	141, // [141:141] is the sub-list for extension type_name
+	141, // [141:141] is the sub-list for extension extendee
+	0,   // [0:141] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -11853,7 +11922,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   119,
+			NumMessages:   120,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

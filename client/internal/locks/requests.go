@@ -67,6 +67,9 @@ func (t *Table) Release(ctx context.Context, i cfs.Ino, kind cfs.LockKind, owner
 
 // Reclaim takes over a lock from an earlier session; see client.Client.ReclaimLock.
 func (t *Table) Reclaim(ctx context.Context, i cfs.Ino, l cfs.Lock) error {
+	if l.Kind == cfs.LockFlock {
+		l.Start, l.End = 0, cfs.MaxLockEnd
+	}
 	o := t.ref(lockKey{i, l.Kind, l.Owner}, true)
 	if err := o.serial.Lock(ctx); err != nil {
 		t.unref(o)
@@ -165,8 +168,10 @@ func (t *Table) send(o *lockOwner, op cfs.Op) error {
 		case len(locked) == 0 && l.Type == cfs.LockNone:
 			return nil
 		}
+		t.publishBefore(o, &l)
 		err := t.cfg.Submit(t.ctx, s, op)
 		if errors.Is(err, cfs.NoSession) && t.cfg.Session() != s {
+			t.publishBefore(o, nil)
 			continue // any effect has ended with the session
 		}
 		switch cfs.KindOf(err) {
@@ -176,6 +181,8 @@ func (t *Table) send(o *lockOwner, op cfs.Op) error {
 			if l.Type != cfs.LockNone {
 				t.record(o, s, &l) // the outcome is unknown
 			}
+		default:
+			t.publishBefore(o, nil)
 		}
 		if t.cfg.Session() != s {
 			t.cfg.Lost(s)

@@ -31,8 +31,9 @@ type Table struct {
 	waits   chan struct{} // a semaphore for waits at the leader
 	waiters atomic.Int32  // including those without a slot
 
-	mu     sync.Mutex
-	owners map[lockKey]*lockOwner
+	mu       sync.Mutex
+	owners   map[lockKey]*lockOwner
+	recorder Recorder // nil if there is none
 }
 
 // lockKey identifies an owner's locks of one kind on an inode.
@@ -102,12 +103,14 @@ func (t *Table) record(o *lockOwner, s *session.Session, l *cfs.Lock) {
 		o.session = s.ID
 	}
 	o.locked = o.locked.with(l)
+	t.publishLocked(o, o.locked)
 }
 
 func (t *Table) clear(o *lockOwner) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	o.locked = nil
+	t.publishLocked(o, nil)
 }
 
 // HeldIn returns the inodes that have locks of a session.

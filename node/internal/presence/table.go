@@ -45,6 +45,7 @@ type session struct {
 	reports []report // oldest first
 	// overtaking is wirepb.Heartbeat.Overtaking.
 	overtaking bool
+	recovered  bool // its wirepb.MountRecovery has been returned
 }
 
 type report struct {
@@ -81,6 +82,22 @@ func (t *Table) Heartbeat(m *wirepb.Heartbeat, from *wire.Peer, now time.Time) (
 	}
 	overtakes, s.overtaking = m.Overtaking && !s.overtaking, m.Overtaking
 	return overtakes
+}
+
+// Recovery returns the report of a recovered mount in a heartbeat that the table has recorded. It
+// returns nil if there is none, or if it has returned this session's before.
+func (t *Table) Recovery(m *wirepb.Heartbeat) *wirepb.MountRecovery {
+	if m.MountRecovery == nil {
+		return nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.sessions[m.Session]
+	if s == nil || s.recovered {
+		return nil
+	}
+	s.recovered = true
+	return m.MountRecovery
 }
 
 // Polled records a request of a management server, which has no session.

@@ -1,0 +1,220 @@
+package client
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/coherence"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+// Pending describes what the death of the process would lose of an inode.
+type Pending uint8
+
+// The bits of Pending. Recorders store them, so their values must not change.
+const (
+	// PendingChange is set for any uncommitted change or write-back error.
+	PendingChange Pending = 1 << iota
+	// PendingData is set if the change affects the file's content.
+	PendingData
+	// PendingUnsynced is set with PendingData if no byte of the file has been synced.
+	PendingUnsynced
+	// PendingOrdered is set if later changes of names must not be durable without this change.
+	PendingOrdered
+)
+
+// Recorder keeps track of a client's uncommitted changes and locks, in memory that outlives the
+// process. The client records a change before the call that makes it returns. It holds its own
+// mutexes meanwhile, so the methods must neither block nor call the client.
+type Recorder interface {
+	// AddPending returns the ID of a new record, or 0 if there is no room. The client then commits
+	// the change before it returns. An inode can have several records.
+	AddPending(i cfs.Ino, p Pending) uint32
+	// SetPending replaces the bits of a record. If p is 0, it removes the record.
+	SetPending(id uint32, p Pending)
+	// SetLocks replaces the locks of an owner. They never exceed what the cluster has granted.
+	SetLocks(i cfs.Ino, kind cfs.LockKind, owner uint64, held []cfs.Lock)
+	// SetSession is called about twice a second while the session is known to be alive.
+	SetSession(id cfs.SessionID, now time.Time)
+}
+
+// RecordTo passes the current and all later state to r. It may be called once, while no other call
+// is in progress.
+func (c *Client) RecordTo(r Recorder) {
+	c.recording.recorder.Store(&r)
+	r.SetSession(c.Session(), time.Now())
+	for _, n := range c.inodes.all() {
+		n.mu.Lock()
+		n.recordLocked(0)
+		n.mu.Unlock()
+	}
+	c.locks.RecordTo(r.SetLocks)
+}
+
+// recording connects a client to its Recorder.
+type recording struct {
+	recorder atomic.Pointer[Recorder] // nil if there is none
+	// recovery is sent with heartbeats while announcing is set.
+	recovery   atomic.Pointer[wirepb.MountRecovery]
+	announcing timedFlag
+}
+
+// heartbeat is called before a heartbeat is sent.
+func (r *recording) heartbeat(c *core, req *wirepb.Heartbeat) {
+	if rec := r.recorder.Load(); rec != nil && !c.leases.State().IsLate(c.leases.Now()) {
+		(*rec).SetSession(c.sessions.Current().ID, time.Now())
+	}
+	if r.announcing.isSet() {
+		req.MountRecovery = r.recovery.Load()
+	}
+}
+
+// announceFor outlasts an election, so that a leader receives the report of a recovery.
+const announceFor = 10 * time.Second
+
+// ReportRecovery adds an event to the cluster's history: the process that this client replaces has
+// lost changes to so many inodes, and locks on so many. If both are 0, its losses are unknown.
+func (c *Client) ReportRecovery(lostInodes, lostLocks int) {
+	c.recording.recovery.Store(&wirepb.MountRecovery{LostInodes: uint32(lostInodes), LostLocks: uint32(lostLocks)})
+	c.recording.announcing.set(announceFor)
+	c.leases.HeartbeatNow()
+}
+
+// Path returns a path of an inode in the cluster, for a message. If the path does not start with a
+// slash, an inode number replaces its unknown start.
+func (c *Client) Path(ctx context.Context, i cfs.Ino) string {
+	if i == cfs.RootIno {
+		return "/"
+	}
+	return c.salvage.path(ctx, i)
+}
+
+// inodeRecord is an inode's record in the Recorder. inode.mu guards it.
+type inodeRecord struct {
+	id      uint32
+	pending Pending
+	// unsynced is set from when the file is created or empty until it is synced.
+	unsynced bool
+}
+
+// recordLocked brings the inode's record up to date, including a change that is about to be made.
+// It returns false if the Recorder has no room.
+func (n *inode) recordLocked(next Pending) bool {
+	rec := n.c.recording.recorder.Load()
+	if rec == nil {
+		return true
+	}
+	r, p := &n.record, n.pendingLocked(next)
+	switch {
+	case p == r.pending:
+	case r.id != 0:
+		if (*rec).SetPending(r.id, p); p == 0 {
+			r.id = 0
+		}
+	default:
+		if r.id = (*rec).AddPending(n.ino, p); r.id == 0 {
+			return false
+		}
+	}
+	r.pending = p
+	return true
+}
+
+func (n *inode) pendingLocked(p Pending) Pending {
+	d, r := &n.dirty, &n.record
+	if d.hasAttrs() {
+		p |= attrsPending(d.pending.mask | d.sent.mask)
+	}
+	if len(d.chunks) > 0 {
+		p |= PendingChange | PendingData
+	}
+	if p&PendingData != 0 {
+		// Other clients may have synced bytes that this one has not seen yet.
+		s := n.state.State()
+		r.unsynced = r.unsynced || n.attr.Size == 0 && s != coherence.Shared && s != coherence.Ranged
+		if r.unsynced {
+			p |= PendingUnsynced
+		}
+	}
+	if p != 0 && len(n.closes) > 0 {
+		p |= PendingOrdered
+	}
+	if n.errs.count > 0 { // Some handle may not have reported it yet.
+		p |= PendingChange | PendingData
+	}
+	if n.gone { // Its data is discarded, but its removal may still be lost.
+		p |= r.pending
+	}
+	return p
+}
+
+// attrsPending describes a deferred change of attributes.
+func attrsPending(mask cfs.SetMask) Pending {
+	if mask&cfs.SetSize != 0 {
+		return PendingChange | PendingData
+	}
+	return PendingChange
+}
+
+// isRecorded reports whether the inode's record covers its dirty data.
+func (n *inode) isRecorded() bool {
+	if n.c.recording.recorder.Load() == nil {
+		return true
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.record.id != 0 || n.recordLocked(0)
+}
+
+// setUnsynced records that the file is new, or has been synced.
+func (n *inode) setUnsynced(unsynced bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.record.unsynced = unsynced
+	n.recordLocked(0)
+}
+
+// dropRecord removes the record of an inode that leaves the table.
+func (n *inode) dropRecord() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if r := &n.record; r.id != 0 {
+		(*n.c.recording.recorder.Load()).SetPending(r.id, 0)
+		r.id, r.pending = 0, 0
+	}
+}
+
+// opRecords are the records of a queued operation: for up to two directories, the inode that it
+// creates or removes, and the one that it renames.
+type opRecords [4]uint32
+
+// addOp records a queued operation. It returns false if the Recorder has no room. The caller must
+// call removeOp in either case.
+func (r *recording) addOp(p *queuedOp) bool {
+	rec := r.recorder.Load()
+	if rec == nil {
+		return true
+	}
+	var inos [len(p.records)]cfs.Ino
+	inos[copy(inos[:], p.Inodes)] = p.Renamed
+	for k, i := range inos {
+		if i == 0 {
+			break
+		}
+		if p.records[k] = (*rec).AddPending(i, PendingChange|PendingOrdered); p.records[k] == 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// removeOp removes the records of an operation that is no longer queued.
+func (r *recording) removeOp(p *queuedOp) {
+	for _, id := range p.records {
+		if id != 0 {
+			(*r.recorder.Load()).SetPending(id, 0)
+		}
+	}
+}
