@@ -83,6 +83,13 @@ const sysMkdir = 83
 
 // inMkdir reports whether a thread is known to be in mkdir(2).
 func inMkdir(tid uint32) bool {
+	number := syscallOf(tid)
+	return number == unix.SYS_MKDIRAT || runtime.GOARCH == "amd64" && number == sysMkdir
+}
+
+// syscallOf returns the number of the system call that has made a thread's request, or 0 if that is
+// unknown.
+func syscallOf(tid uint32) int {
 	// A thread shows its system call only once it has gone to sleep to wait for the reply.
 	call, _ := statusOf(tid, "syscall")
 	for try := 0; try < 100 && bytes.HasPrefix(call, []byte("running")); try++ {
@@ -91,7 +98,7 @@ func inMkdir(tid uint32) bool {
 	}
 	field, _, _ := bytes.Cut(call, []byte(" "))
 	number, _ := strconv.Atoi(string(field))
-	return number == unix.SYS_MKDIRAT || runtime.GOARCH == "amd64" && number == sysMkdir
+	return number
 }
 
 // procThreads implements fusehost.Threads with /proc.

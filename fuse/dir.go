@@ -61,13 +61,20 @@ func (fs *fileSystem) ReadDirPlus(cancel <-chan struct{}, in *gofuse.ReadIn, out
 	}))
 }
 
+// dirHandle finds an open directory. It recreates one from before a recovery, whose position the
+// kernel has kept.
+func (fs *fileSystem) dirHandle(r *request, fh uint64) (*openDir, bool) {
+	d, ok := fs.dirs.get(fh)
+	if !ok && handover.Predates(fh, fs.dirs.last.Load()) {
+		d, ok = &openDir{ino: r.node}, true
+		fs.dirs.restore(fh, d)
+	}
+	return d, ok
+}
+
 // list calls add for each entry after the cookie in.Offset, until add returns false.
 func (fs *fileSystem) list(r *request, in *gofuse.ReadIn, add func(*gofuse.DirEntry, *cfs.Attr) bool) error {
-	d, ok := fs.dirs.get(in.Fh)
-	if !ok && handover.Predates(in.Fh, fs.dirs.last.Load()) { // The kernel keeps the position across a recovery.
-		d, ok = &openDir{ino: r.node}, true
-		fs.dirs.restore(in.Fh, d)
-	}
+	d, ok := fs.dirHandle(r, in.Fh)
 	if !ok {
 		return cfs.Errorf("readdir", cfs.Closed, "handle %d is not open", in.Fh)
 	}
@@ -111,14 +118,17 @@ func (fs *fileSystem) ReleaseDir(in *gofuse.ReleaseIn) {
 // FsyncDir makes what was done to the names of a directory durable.
 func (fs *fileSystem) FsyncDir(cancel <-chan struct{}, in *gofuse.FsyncIn) gofuse.Status {
 	r := fs.begin(opFsyncDir, cancel, &in.InHeader)
-	if handover.Predates(in.Fh, fs.dirs.last.Load()) {
+	if handover.Predates(in.Fh, fs.dirs.last.Load()) && fs.guard.hasUnknownPast() {
 		return r.end(errHandleLost)
 	}
-	d, ok := fs.dirs.get(in.Fh)
+	d, ok := fs.dirHandle(r, in.Fh)
 	if !ok {
 		return r.end(cfs.Errorf("fsyncdir", cfs.Closed, "handle %d is not open", in.Fh))
 	}
-	return r.end(gone(cmp.Or(fs.SyncDir(r, d.ino), d.names.lost(r, d.ino))))
+	if err := cmp.Or(fs.SyncDir(r, d.ino), d.names.lost(r, d.ino)); err != nil {
+		return r.end(gone(err))
+	}
+	return r.end(fs.guard.checkVouch(r, d.ino))
 }
 
 // syncedNames is until when a handle has told of changes of names that were lost: no other handle's fsync does that for it.

@@ -30,7 +30,9 @@ type openFile struct {
 	locks  lockOwners
 	names  syncedNames
 	slot   handover.Slot // in the handle log
-	fresh  bool          // the open created or truncated the file
+	// lockLost is set if it held a lock that did not survive a recovery.
+	lockLost bool
+	fresh    bool // the open created or truncated the file
 
 	noPrivs atomic.Pointer[noPrivs] // nil until a write has checked
 	// unconfirmed is set if the open drops the file's pages. The kernel does that after the reply, so
@@ -125,6 +127,9 @@ func (fs *fileSystem) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofus
 
 func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) error {
 	ino := cfs.Ino(in.NodeId)
+	if err := fs.guard.checkOpen(r, ino, in.Flags); err != nil {
+		return err
+	}
 	f, err := fs.inodes.Open(r, ino, int(openFlags(in.Flags)))
 	if err != nil {
 		return gone(err)
@@ -232,6 +237,15 @@ func (fs *fileSystem) handle(fh uint64) (*openFile, error) {
 	return h, nil
 }
 
+// handleForWrite is handle for a request that changes the file's content.
+func (fs *fileSystem) handleForWrite(r *request, fh uint64) (*openFile, error) {
+	h, err := fs.handle(fh)
+	if err == nil {
+		err = fs.guard.checkWrite(r, h.ino)
+	}
+	return h, err
+}
+
 // Read reads into buf, which is what goes back to the kernel.
 func (fs *fileSystem) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.ReadResult, gofuse.Status) {
 	r := fs.begin(opRead, cancel, &in.InHeader)
@@ -273,8 +287,11 @@ func (h *openFile) usesPages(flags uint32) bool {
 // Write writes data, which is the kernel's again when Write returns.
 func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []byte) (uint32, gofuse.Status) {
 	r := fs.begin(opWrite, cancel, &in.InHeader)
-	h, err := fs.handle(in.Fh)
+	h, err := fs.handleForWrite(r, in.Fh)
 	if err != nil {
+		if in.WriteFlags&gofuse.WRITE_CACHE != 0 {
+			fs.guard.pagesLost(r.node)
+		}
 		return 0, r.end(err)
 	}
 	if h.usesPages(in.Flags) {
@@ -353,9 +370,12 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *gofuse.FlushIn) gofuse.S
 	if err == nil && fs.commitOnClose {
 		err = fs.commitClosed(r, h)
 	}
+	if h == nil {
+		h, _ = fs.files.get(in.Fh) // A lost handle may still hold locks.
+	}
 	if h != nil {
 		err = errors.Join(err, fs.unlockAll(r, h, cfs.LockPosix, in.LockOwner))
-		if h.locks.any() {
+		if h.locks.any() || h.lockLost {
 			fs.unlocking.expect(h)
 		}
 		h.pass.Flushed()
@@ -372,6 +392,12 @@ func (fs *fileSystem) Fsync(cancel <-chan struct{}, in *gofuse.FsyncIn) gofuse.S
 		err = cmp.Or(h.pass.Push(r, 0, cfs.MaxFileSize), h.file.Sync(r), h.pass.WriteError(), h.names.lost(r, h.ino))
 		fs.distrust(h, err)
 	}
+	if err == nil {
+		h.pass.Synced()
+	}
+	if err == nil || err == errHandleLost {
+		err = cmp.Or(fs.guard.checkVouch(r, r.node), err)
+	}
 	return r.end(err)
 }
 
@@ -387,6 +413,7 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
 	fs.handleLog.Remove(h.slot)
 	fs.countHandle(h, -1)
 	defer fs.unlocking.release(h)()
+	defer fs.guard.released(h)
 	err := errors.Join(h.close(r), fs.unlockHandle(r, h))
 	h.pass.EndRelease()
 	fs.distrust(h, err)
@@ -399,7 +426,7 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
 // Fallocate is fallocate(2); Mode is FALLOC_FL_*.
 func (fs *fileSystem) Fallocate(cancel <-chan struct{}, in *gofuse.FallocateIn) gofuse.Status {
 	r := fs.begin(opFallocate, cancel, &in.InHeader)
-	h, err := fs.handle(in.Fh)
+	h, err := fs.handleForWrite(r, in.Fh)
 	switch {
 	case err != nil:
 	case in.Offset > cfs.MaxFileSize || in.Length > cfs.MaxFileSize-in.Offset:
@@ -425,7 +452,7 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *gofuse.CopyFileR
 	if err != nil {
 		return 0, r.end(err)
 	}
-	dst, err := fs.handle(in.FhOut)
+	dst, err := fs.handleForWrite(r, in.FhOut)
 	if err != nil {
 		return 0, r.end(err)
 	}

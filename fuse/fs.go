@@ -48,6 +48,7 @@ type fileSystem struct {
 	mappingWarnings mappingWarnings
 
 	handleLog *handover.Log // nil unless the mount is recoverable
+	guard     *lossGuard    // nil unless the mount has been recovered
 	retries   retries
 	rechecker rechecker
 	giving    giving

@@ -123,6 +123,9 @@ func (s *Server) Close() error {
 	if s.kept != nil {
 		_ = s.kept.Close() // Nothing was written through it.
 	}
+	if err := s.fs.handleLog.Close(); err != nil {
+		s.log.Warn("cannot close the mount's recovery log", "err", err)
+	}
 	if s.suspended {
 		// A notification may wait for a request that only the next server will read.
 		go s.closeKernel()

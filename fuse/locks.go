@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/handover"
 )
 
 // maxLockWaits bounds the requests that wait for locks. Each takes a goroutine and about
@@ -26,7 +27,7 @@ const maxLockWaits = 1024
 // has fcntl locks has closed its descriptors by then and so ended them.
 type lockOwners struct {
 	mu  sync.Mutex
-	all map[lockOwner]struct{}
+	all map[lockOwner]handover.Slot
 }
 
 // lockOwner is an owner as the kernel numbers them, for one family of locks.
@@ -35,19 +36,31 @@ type lockOwner struct {
 	owner uint64
 }
 
-func (s *lockOwners) add(o lockOwner) {
+// add adds an owner. If it is new and record is not nil, add stores the slot that record returns,
+// and fails if that is 0.
+func (s *lockOwners) add(o lockOwner, record func() handover.Slot) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.all == nil {
-		s.all = map[lockOwner]struct{}{}
+	slot, known := s.all[o]
+	if !known && record != nil {
+		if slot = record(); slot == 0 {
+			return false
+		}
 	}
-	s.all[o] = struct{}{}
+	if s.all == nil {
+		s.all = map[lockOwner]handover.Slot{}
+	}
+	s.all[o] = slot
+	return true
 }
 
-func (s *lockOwners) remove(o lockOwner) {
+// remove removes an owner, and returns its slot.
+func (s *lockOwners) remove(o lockOwner) handover.Slot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	slot := s.all[o]
 	delete(s.all, o)
+	return slot
 }
 
 func (s *lockOwners) any() bool {
@@ -56,7 +69,7 @@ func (s *lockOwners) any() bool {
 	return len(s.all) > 0
 }
 
-func (s *lockOwners) drain() map[lockOwner]struct{} {
+func (s *lockOwners) drain() map[lockOwner]handover.Slot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := s.all
@@ -232,12 +245,14 @@ func (fs *fileSystem) setLock(r *request, in *gofuse.LkIn, wait bool) error {
 		return err
 	}
 	h, err := fs.handle(in.Fh)
-	if err != nil {
+	if err == errHandleLost && l.Type == cfs.LockNone { // A lost handle may still hold locks.
+		return gone(fs.SetLock(r, r.node, l, false))
+	} else if err != nil {
 		return err
 	}
-	if l.Type != cfs.LockNone {
-		h.locks.add(lockOwner{l.Kind, l.Owner}) // even if it fails: it may have been set
-		fs.handleLog.MarkUnrecoverable(h.slot)
+	// The owner is added even if the request fails, because the lock may have been set.
+	if l.Type != cfs.LockNone && !fs.addLockOwner(h, in.Fh, lockOwner{l.Kind, l.Owner}) {
+		return cfs.Errorf("lock", cfs.TooManyLocks, "the mount's recovery log is full")
 	}
 	if err := fs.writeBackForLock(r, h, l.Type); err != nil {
 		return err
@@ -254,6 +269,14 @@ func (fs *fileSystem) setLock(r *request, in *gofuse.LkIn, wait bool) error {
 	}
 	fs.freshen(r, h)
 	return h.pass.Refresh(r)
+}
+
+// addLockOwner adds an owner to a handle. It returns false if a successor could not know of that.
+func (fs *fileSystem) addLockOwner(h *openFile, fh uint64, o lockOwner) bool {
+	if fs.handleLog == nil {
+		return h.locks.add(o, nil)
+	}
+	return h.locks.add(o, func() handover.Slot { return fs.handleLog.AddHandleOwner(h.slot, fh, o.kind, o.owner) })
 }
 
 // freshen drops the pages of a file that another client has changed, so that the new holder of a
@@ -277,7 +300,7 @@ func (fs *fileSystem) freshen(r *request, h *openFile) {
 func (fs *fileSystem) unlockAll(ctx context.Context, h *openFile, kind cfs.LockKind, owner uint64) error {
 	err := fs.ReleaseOwner(ctx, h.ino, kind, owner)
 	if err == nil { // else the release of the handle does it
-		h.locks.remove(lockOwner{kind, owner})
+		fs.handleLog.Remove(h.locks.remove(lockOwner{kind, owner}))
 	}
 	return err
 }
@@ -285,7 +308,8 @@ func (fs *fileSystem) unlockAll(ctx context.Context, h *openFile, kind cfs.LockK
 // unlockHandle ends what a handle's owners still have locked.
 func (fs *fileSystem) unlockHandle(ctx context.Context, h *openFile) error {
 	var err error
-	for o := range h.locks.drain() {
+	for o, slot := range h.locks.drain() {
+		fs.handleLog.Remove(slot)
 		err = errors.Join(err, fs.ReleaseOwner(ctx, h.ino, o.kind, o.owner))
 	}
 	return err

@@ -53,7 +53,16 @@ func (fs *fileSystem) commitClosed(r *request, h *openFile) error {
 // back its own dirty pages.
 func (fs *fileSystem) SyncFS(cancel <-chan struct{}, h *gofuse.InHeader) gofuse.Status {
 	r := fs.begin(opSyncFS, cancel, h)
-	return r.end(syncMount(r))
+	if err := syncMount(r); err != nil {
+		return r.end(err)
+	}
+	return r.end(fs.guard.checkSyncFS(r))
 }
 
-func syncMount(r *request) error { return errors.Join(r.fs.pass.PushAll(r), r.fs.SyncAll(r)) }
+func syncMount(r *request) error {
+	err := errors.Join(r.fs.pass.PushAll(r), r.fs.SyncAll(r))
+	if err == nil {
+		r.fs.pass.MarkAllSynced()
+	}
+	return err
+}

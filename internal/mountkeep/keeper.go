@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -29,20 +28,6 @@ func Served(dev string) bool {
 	}
 	defer f.Close()
 	return unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB) == unix.EWOULDBLOCK
-}
-
-func crashPath(dev string) string { return filepath.Join(Dir(dev), "crashed") }
-
-// RecordCrash notes that a mount's daemon has exited without committing its changes.
-func RecordCrash(dev string) error { return os.WriteFile(crashPath(dev), nil, 0o600) }
-
-// LastCrash returns the time of the last RecordCrash, or the zero time.
-func LastCrash(dev string) time.Time {
-	info, err := os.Stat(crashPath(dev))
-	if err != nil {
-		return time.Time{}
-	}
-	return info.ModTime()
 }
 
 // Announce records that a process holds a mount's connection. It returns the file that says so.

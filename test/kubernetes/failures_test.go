@@ -62,15 +62,23 @@ func checkChangedToken(t *testing.T, d *driver) {
 
 func checkCrashIsReported(t *testing.T, d *driver, id string) {
 	must(t, d.publish(id, "before"))
-	must(t, os.WriteFile(d.path("before", "f"), []byte("closed"), 0o644))
+	other := d.create("unaffected", 1<<30, "")
+	must(t, d.publish(other, "unaffected"))
+	// A fork of the test would flush a file that the test has open.
+	file := d.path("before", "f")
+	writer := exec.Command("sh", "-c", `exec >"$0"; sync "$0"; printf lost; exec sleep 600`, file)
+	must(t, writer.Start())
+	testkit.Eventually(t, "the write", func() bool { info, err := os.Stat(file); return err == nil && info.Size() > 0 })
 	must(t, unix.Kill(d.daemon(), unix.SIGKILL))
 	d.awaitLog("ERROR.*recovered the mount")
+	_ = stop(writer, syscall.SIGKILL)
+	must(t, d.unpublish(other, "unaffected"))
 	must(t, d.publish(id, "after"))
 	must(t, d.unpublish(id, "after"))
 	must(t, d.unpublish(id, "before"))
-	d.awaitLog("may be lost.*" + id + ".*/before .*crash")
-	if d.logged("/after ") {
-		t.Error("a loss is reported for a pod that started after the crash")
+	d.awaitLog("may be lost.*" + id + ".*/before .*crash.*/f")
+	if d.logged("/after ") || d.logged("/unaffected ") {
+		t.Error("a loss is reported for a pod that started after the crash, or for another volume")
 	}
 }
 

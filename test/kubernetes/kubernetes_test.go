@@ -234,8 +234,8 @@ func checkCrashes(t *testing.T, data string) {
 		inPod(t, "worker", "cp result copy; sync copy")
 		report(t, "wrote after %v", time.Since(start))
 		if strings.HasPrefix(crash.name, "SIGKILL") {
-			_, err := locked.WriteString("x")
-			posixcheck.WantErrno(t, "a write under a lost lock", err, unix.EIO)
+			_, err := locked.WriteString("x") // The lock was resumed.
+			must(t, err)
 		}
 		locked.Close()
 		awaitRollout(t)

@@ -85,8 +85,9 @@ func writeRecoveryFiles(t *testing.T, c *cluster.Cluster) (point string, data []
 	return point, data
 }
 
-// recoverFromCrashes kills a daemon of the given binary, and later a successor of this build.
-func recoverFromCrashes(t *testing.T, c *cluster.Cluster, binary, other string, data []byte) {
+// recoverFromCrashes kills a daemon of the given binary, and later a successor of this build. The
+// handles that write or lock survive only if the first daemon records its changes and locks.
+func recoverFromCrashes(t *testing.T, c *cluster.Cluster, binary, other string, data []byte, recorded bool) {
 	m := newRecoverableOf(t, c, binary, "--cache-dir", harness.CacheDir(c, "recoverable"))
 	second, takeOver, third := m.prepare(), m.prepare("--takeover"), m.prepare()
 	if out, err := exec.Command(harness.Binary(t), "cache", "warm", m.point+"/cached").CombinedOutput(); err != nil {
@@ -101,6 +102,13 @@ func recoverFromCrashes(t *testing.T, c *cluster.Cluster, binary, other string, 
 		for _, f := range []*os.File{plain, cached, m.open("cached", os.O_RDONLY), m.open("written", os.O_RDONLY)} {
 			m.wantRead(f, data)
 		}
+		if recorded {
+			_, err = written.WriteAt(data, 0)
+			must(t, errors.Join(err, written.Sync(), dir.Sync()))
+			m.wantRead(locked, data)
+			return
+		}
+		posixcheck.WantErrno(t, "fsync of a directory", dir.Sync(), unix.EIO)
 		_, err = written.Write(data)
 		posixcheck.WantErrno(t, "write", err, unix.EIO)
 		posixcheck.WantErrno(t, "fsync", written.Sync(), unix.EIO)
@@ -111,7 +119,9 @@ func recoverFromCrashes(t *testing.T, c *cluster.Cluster, binary, other string, 
 	_ = m.signal(unix.SIGKILL)
 	second()
 	check()
-	must(t, unix.Flock(int(posixcheck.Open(t, other+"/locked", os.O_RDONLY, 0).Fd()), unix.LOCK_EX|unix.LOCK_NB))
+	if err := unix.Flock(int(posixcheck.Open(t, other+"/locked", os.O_RDONLY, 0).Fd()), unix.LOCK_EX|unix.LOCK_NB); (err != nil) != recorded {
+		t.Errorf("a lock on another mount: %v", err)
+	}
 	takeOver()
 	check()
 	_ = m.signal(unix.SIGKILL)
@@ -130,7 +140,7 @@ func TestMountOutlivesItsDaemon(t *testing.T) {
 	c := harness.Start(t, func(s *cluster.Spec) { s.Nodes = 1 })
 	other, data := writeRecoveryFiles(t, c)
 
-	t.Run("crash", func(t *testing.T) { recoverFromCrashes(t, c, harness.Binary(t), other, data) })
+	t.Run("crash", func(t *testing.T) { recoverFromCrashes(t, c, harness.Binary(t), other, data, true) })
 
 	t.Run("requests in progress", func(t *testing.T) {
 		m := newRecoverable(t, c)

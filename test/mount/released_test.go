@@ -7,9 +7,12 @@ import (
 	"path/filepath"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/verify/fsx"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/test/internal/harness"
 	"github.com/claudefs/claudefs/test/internal/release"
 )
@@ -50,6 +53,26 @@ func TestMountOutlivesReleasedDaemon(t *testing.T) {
 		binary := r.Build(t, "cfs")
 		c := startForRelease(t, binary)
 		other, data := writeRecoveryFiles(t, c)
-		recoverFromCrashes(t, c, binary, other, data)
+		recoverFromCrashes(t, c, binary, other, data, false)
+		recoverWithRelease(t, c, binary, data)
 	})
+}
+
+// recoverWithRelease lets a release recover the mount of this build, and this build recover it again.
+func recoverWithRelease(t *testing.T, c *cluster.Cluster, binary string, data []byte) {
+	m := newRecoverable(t, c)
+	current := m.prepare()
+	m.binary = binary
+	released := m.prepare()
+	plain, locked, dirty := m.open("plain", os.O_RDONLY), m.open("cached", os.O_RDONLY), m.open("dirty", os.O_WRONLY|os.O_CREATE)
+	must(t, unix.Flock(int(locked.Fd()), unix.LOCK_EX))
+	_, err := dirty.WriteString("lost")
+	must(t, err)
+	for _, next := range []func(){released, current} {
+		_ = m.signal(unix.SIGKILL)
+		next()
+		m.wantRead(plain, data)
+		posixcheck.WantErrno(t, "fsync of lost data", dirty.Sync(), unix.EIO)
+		posixcheck.WantErrno(t, "fsync without the lock", locked.Sync(), unix.EIO)
+	}
 }

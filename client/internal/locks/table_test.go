@@ -69,3 +69,30 @@ func TestLostLocksAreReportedOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestRecorderNeverHasMoreThanTheCluster(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
+		r := &recorder{sess: &session.Session{ID: 1}}
+		table := r.table(t, readLock)
+		table.RecordTo(func(_ cfs.Ino, _ cfs.LockKind, _ uint64, held []cfs.Lock) {
+			text := "holds"
+			for _, l := range held {
+				text += fmt.Sprintf(":%c%d-%d", "URW"[l.Type], l.Start, l.End)
+			}
+			r.calls = append(r.calls, text)
+		})
+		for _, step := range []struct {
+			lock cfs.Lock
+			want string
+		}{
+			{cfs.Lock{Type: cfs.LockWrite, Start: 5, End: 20}, "[flush holds:R0-9 W5-20 holds:R0-4:W5-20]"},
+			{cfs.Lock{Type: cfs.LockRead, Start: 15, End: 30}, "[flush holds:R0-4:W5-14:R15-20 R15-30 holds:R0-4:W5-14:R15-30]"},
+			{cfs.Lock{End: 99}, "[flush holds U0-99 holds]"},
+		} {
+			r.calls, step.lock.Kind = nil, cfs.LockPosix
+			if err := table.Set(t.Context(), 7, step.lock, false); err != nil || fmt.Sprint(r.calls) != step.want {
+				t.Errorf("got %v, %v; want %s", r.calls, err, step.want)
+			}
+		}
+	})
+}

@@ -7,111 +7,235 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
 )
 
 const (
-	logName     = "handles-v1"
-	slotBytes   = 32
+	logName   = "handles-v1"
+	slotBytes = 32
+	// maxLogBytes must not grow: release 0.3.0 rejects a larger log.
 	maxLogBytes = (MaxHandles+MaxPins)*slotBytes + 4*maxInitBytes
+	// growBytes is how much memory the log allocates at a time.
+	growBytes = 64 << 10
 )
 
 // recordKind is 0 in a free slot. A reader ignores the kinds that it does not know.
 type recordKind uint8
 
+// The kinds of records, and the meaning of their fields.
 const (
+	// Marked: all writes were committed. Arg: the size of the state that follows. ID: the session.
+	// Extra: the Unix time in nanoseconds at which the session was last known to be alive.
 	kindHeader recordKind = iota + 1
+	// Marked: it has used locks, or is lost. Mode: kernel.IOMode. Arg: open flags. ID: its number.
 	kindHandle
+	// Arg: the backing ID. ID: the local inode of the backing file.
 	kindPin
+	// An uncommitted change. Mode: client.Pending.
+	kindPending
+	// An owner that has locked through a handle. Mode: cfs.LockKind. ID: the handle. Extra: the owner.
+	kindHandleOwner
+	// An owner that holds locks. Mode: cfs.LockKind. ID: the owner.
+	kindLockOwner
+	// A lock. Mode: cfs.LockType. Arg: the slot of its kindLockOwner. ID and Extra: its first and
+	// last byte. Ino: the process ID.
+	kindLock
+	// A Loss. Mode: its Scope. Marked: Incomplete. Arg: Volume. ID: Ticks. Ino: its key. Extra: MtimeNS.
+	kindLoss
+	// A job that has seen a loss. Arg: the slot of the kindLoss. ID: the job.
+	kindReported
+)
+
+// The flags of the header.
+const (
+	// flagComplete is set by daemons that record uncommitted changes and locks.
+	flagComplete = 1 << iota
+	// flagLocksMissing is set if a lock found no room.
+	flagLocksMissing
+	// flagUnknownPast is Losses.UnknownPast.
+	flagUnknownPast
+)
+
+// HandleFlags say why a handle fails.
+type HandleFlags uint8
+
+const (
+	// HandleLost is set if the handle fails with EIO.
+	HandleLost HandleFlags = 1 << iota
+	// HandleLockLost is set if it held a lock that another client may have taken.
+	HandleLockLost
+)
+
+// PinFlags describe the data that may exist only in a backing file.
+type PinFlags uint8
+
+const (
+	// PinMappable is set if programs may store to the file through a mapping.
+	PinMappable PinFlags = 1 << iota
+	// PinUnsynced is set if the kernel writes the file, and it has not been synced.
+	PinUnsynced
 )
 
 // record is the content of a slot.
 type record struct {
-	Kind recordKind
-	// Marked means that a handle has used locks or, in the header, that all writes were committed.
+	Kind   recordKind
 	Marked bool
-	Mode   kernel.IOMode
-	_      byte
-	Arg    uint32 // a handle's flags, a pin's backing ID, or the size of the state after the header
-	ID     uint64 // a handle's number, the local inode of a pin's file, or the session
+	Mode   uint8
+	Flags  uint8
+	Arg    uint32
+	ID     uint64
 	Ino    cfs.Ino
-	_      uint64
+	Extra  uint64
 }
 
-func (r record) encode() (b [slotBytes]byte) {
-	if b[0], b[2] = byte(r.Kind), byte(r.Mode); r.Marked {
-		b[1] = 1
+// Offsets in a slot.
+const (
+	markedAt = 1
+	modeAt   = 2
+	flagsAt  = 3
+	argAt    = 4
+	idAt     = 8
+	inoAt    = 16
+	extraAt  = 24
+)
+
+// put writes r to a free slot. The kind comes last, because the process may die at any instruction.
+func (r record) put(b []byte) {
+	if b[markedAt], b[modeAt], b[flagsAt] = 0, r.Mode, r.Flags; r.Marked {
+		b[markedAt] = 1
 	}
-	binary.LittleEndian.PutUint32(b[4:], r.Arg)
-	binary.LittleEndian.PutUint64(b[8:], r.ID)
-	binary.LittleEndian.PutUint64(b[16:], uint64(r.Ino))
-	return b
+	binary.LittleEndian.PutUint32(b[argAt:], r.Arg)
+	binary.LittleEndian.PutUint64(b[idAt:], r.ID)
+	binary.LittleEndian.PutUint64(b[inoAt:], uint64(r.Ino))
+	binary.LittleEndian.PutUint64(b[extraAt:], r.Extra)
+	b[0] = byte(r.Kind)
 }
 
 // Slot is the offset of a record in a Log, or 0 for none.
-type Slot int64
+type Slot uint32
 
-// Log lists the handles and pins that the kernel has, in a file that outlives the process. A nil
-// Log records nothing.
+// Log lists what a successor must know: the kernel's handles and pins, the client's uncommitted
+// changes and locks, and earlier losses. It implements client.Recorder. A nil Log records nothing.
 //
-// The file is in memory, so only its growth can fail. A successor treats such a handle as lost.
+// The log is a shared mapping of a file in memory, so it outlives the process, and only its growth
+// takes a system call.
 type Log struct {
 	file *os.File
 
-	mu   sync.Mutex
-	free []Slot
-	end  Slot
+	mu      sync.Mutex
+	mapping []byte // maxLogBytes long; nil after Close
+	size    Slot   // of the file
+	limit   Slot   // maxLogBytes, except in tests
+	end     Slot   // of the slots that have been used
+	free    []Slot
+	locks   map[lockOwner]*ownerSlots
 }
 
 // CreateLog atomically replaces the log in dir. base is the mount's state without handles, and
-// populate adds the handles and pins that exist already.
-func CreateLog(dir string, base State, session cfs.SessionID, populate func(*Log)) (*Log, error) {
+// populate adds the records that exist already. The caller must close the log.
+func CreateLog(dir string, base State, populate func(*Log)) (*Log, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
 	path := filepath.Join(dir, logName)
-	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	f, err := os.OpenFile(path+".new", os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return nil, err
 	}
 	base.Locks = nil // They will have been served.
 	state := base.Encode()
-	header := record{Kind: kindHeader, Arg: uint32(len(state)), ID: uint64(session)}.encode()
+	var header [slotBytes]byte
+	record{Kind: kindHeader, Flags: flagComplete, Arg: uint32(len(state))}.put(header[:])
 	n, err := f.Write(slices.Concat(header[:], state, make([]byte, -len(state)&(slotBytes-1))))
-	l := &Log{file: f, end: Slot(n)}
+	l := &Log{file: f, size: Slot(n), end: Slot(n), limit: maxLogBytes, locks: map[lockOwner]*ownerSlots{}}
+	if err == nil {
+		l.mapping, err = unix.Mmap(int(f.Fd()), 0, maxLogBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	}
 	if err == nil {
 		populate(l)
 		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {
-		return nil, errors.Join(err, f.Close())
+		return nil, errors.Join(err, l.Close())
 	}
 	return l, nil
 }
 
-func (l *Log) add(r record) (slot Slot) {
+// Close leaves the file as it is. Later calls record nothing.
+func (l *Log) Close() (err error) {
+	l.update(func() {
+		err = unix.Munmap(l.mapping)
+		l.mapping = nil
+	})
+	if l != nil && l.file != nil {
+		err, l.file = errors.Join(err, l.file.Close()), nil
+	}
+	return err
+}
+
+// update calls fn with the log locked, unless it is nil or closed.
+func (l *Log) update(fn func()) {
 	if l == nil {
-		return 0
+		return
 	}
 	l.mu.Lock()
-	if last := len(l.free) - 1; last >= 0 {
-		slot, l.free = l.free[last], l.free[:last]
-	} else {
-		slot, l.end = l.end, l.end+slotBytes
+	defer l.mu.Unlock()
+	if l.mapping != nil {
+		fn()
 	}
-	l.mu.Unlock()
-	b := r.encode()
-	_, _ = l.file.WriteAt(b[:], int64(slot))
+}
+
+// add returns the slot of a new record, or 0 if there is no room.
+func (l *Log) add(r record) (slot Slot) {
+	l.update(func() { slot = l.addLocked(r) })
 	return slot
 }
 
-// AddHandle records an open file.
-func (l *Log) AddHandle(fh uint64, ino cfs.Ino, flags uint32, mode kernel.IOMode) Slot {
-	return l.add(record{Kind: kindHandle, Mode: mode, Arg: flags, ID: fh, Ino: ino})
+func (l *Log) addLocked(r record) (slot Slot) {
+	if last := len(l.free) - 1; last >= 0 {
+		slot, l.free = l.free[last], l.free[:last]
+	} else if l.end < l.size || l.growLocked() {
+		slot, l.end = l.end, l.end+slotBytes
+	} else {
+		return 0
+	}
+	r.put(l.mapping[slot:])
+	return slot
+}
+
+// growLocked allocates more slots. A store to a hole would raise SIGBUS if the memory is full.
+func (l *Log) growLocked() bool {
+	n, _ := l.file.WriteAt(make([]byte, min(growBytes, l.limit-l.size)), int64(l.size))
+	l.size += Slot(n) &^ (slotBytes - 1)
+	return l.end < l.size
+}
+
+// Remove frees a slot.
+func (l *Log) Remove(slot Slot) { l.update(func() { l.removeLocked(slot) }) }
+
+func (l *Log) removeLocked(slot Slot) {
+	if slot != 0 {
+		l.mapping[slot] = 0
+		l.free = append(l.free, slot)
+	}
+}
+
+// set changes one byte of a record.
+func (l *Log) set(slot, at Slot, value uint8) {
+	if slot != 0 {
+		l.update(func() { l.mapping[slot+at] = value })
+	}
+}
+
+// AddHandle records an open file. A successor treats a handle without a slot as lost.
+func (l *Log) AddHandle(fh uint64, ino cfs.Ino, flags uint32, mode kernel.IOMode, state HandleFlags) Slot {
+	return l.add(record{Kind: kindHandle, Marked: state != 0, Mode: uint8(mode), Flags: uint8(state), Arg: flags, ID: fh, Ino: ino})
 }
 
 // AddPin records that f is an inode's backing file.
@@ -123,40 +247,65 @@ func (l *Log) AddPin(ino cfs.Ino, backingID int32, f *os.File) Slot {
 	return l.add(record{Kind: kindPin, Arg: uint32(backingID), ID: st.Ino, Ino: ino})
 }
 
-// MarkUnrecoverable makes a successor treat a handle as lost. It must precede a request for a lock.
-func (l *Log) MarkUnrecoverable(handle Slot) {
-	if l != nil && handle != 0 {
-		_, _ = l.file.WriteAt([]byte{1}, int64(handle)+1)
+// SetPinFlags sets and clears flags of a pin.
+func (l *Log) SetPinFlags(pin Slot, set, clear PinFlags) {
+	if pin != 0 {
+		l.update(func() { l.mapping[pin+flagsAt] = l.mapping[pin+flagsAt]&^uint8(clear) | uint8(set) })
 	}
+}
+
+// AddPending implements client.Recorder.
+func (l *Log) AddPending(i cfs.Ino, p client.Pending) uint32 {
+	return uint32(l.add(record{Kind: kindPending, Mode: uint8(p), Ino: i}))
+}
+
+// SetPending implements client.Recorder.
+func (l *Log) SetPending(id uint32, p client.Pending) {
+	if p == 0 {
+		l.Remove(Slot(id))
+	} else {
+		l.set(Slot(id), modeAt, uint8(p))
+	}
+}
+
+// SetSession implements client.Recorder.
+func (l *Log) SetSession(id cfs.SessionID, now time.Time) {
+	l.update(func() {
+		binary.LittleEndian.PutUint64(l.mapping[idAt:], uint64(id))
+		binary.LittleEndian.PutUint64(l.mapping[extraAt:], uint64(now.UnixNano()))
+	})
 }
 
 // MarkCommitted records that no write was lost. No request may be served afterwards.
-func (l *Log) MarkCommitted() error {
-	_, err := l.file.WriteAt([]byte{1}, 1)
-	return err
-}
+func (l *Log) MarkCommitted() { l.update(func() { l.mapping[markedAt] = 1 }) }
 
-// Remove frees a slot.
-func (l *Log) Remove(slot Slot) {
-	if l == nil || slot == 0 {
-		return
-	}
-	_, _ = l.file.WriteAt([]byte{0}, int64(slot))
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.free = append(l.free, slot)
-}
-
-// Snapshot is the content of the Log of a daemon that has exited.
+// Snapshot is the content of the Log of a daemon that has exited or is suspended.
 type Snapshot struct {
 	// Session is that daemon's session.
 	Session cfs.SessionID
 	// Committed is set if the daemon committed all writes before it exited.
 	Committed bool
 
+	flags   uint8
+	aliveNS int64
 	base    *State
+	first   Slot // of records[0]
 	records []record
 }
+
+// all yields the records of one kind, and their slots.
+func (s *Snapshot) all(kind recordKind) func(yield func(Slot, record) bool) {
+	return func(yield func(Slot, record) bool) {
+		for i, r := range s.records {
+			if r.Kind == kind && !yield(s.first+Slot(i)*slotBytes, r) {
+				return
+			}
+		}
+	}
+}
+
+// isComplete reports whether the daemon has recorded its uncommitted changes and locks.
+func (s *Snapshot) isComplete() bool { return s.flags&flagComplete != 0 }
 
 // ReadLog reads the log in dir. Its errors are of kind cfs.Invalid or cfs.Unsupported.
 func ReadLog(dir string) (*Snapshot, error) {
@@ -179,7 +328,10 @@ func decodeLog(b []byte) (*Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Snapshot{cfs.SessionID(header.ID), header.Marked, base, make([]record, len(b[first:])/slotBytes)}
+	s := &Snapshot{
+		Session: cfs.SessionID(header.ID), Committed: header.Marked, flags: header.Flags, aliveNS: int64(header.Extra),
+		base: base, first: Slot(first), records: make([]record, len(b[first:])/slotBytes),
+	}
 	_, err = binary.Decode(b[first:], binary.LittleEndian, s.records)
 	return s, err
 }

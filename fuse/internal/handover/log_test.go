@@ -1,34 +1,151 @@
 package handover
 
 import (
+	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
+	"github.com/claudefs/claudefs/internal/invariants"
 )
 
+func newLog(t testing.TB) (l *Log, read func() *Snapshot, path string) {
+	dir := t.TempDir()
+	l, err := CreateLog(dir, *sampleState(), func(l *Log) { l.SetSession(7, time.Unix(0, 9)) })
+	check(t, err)
+	t.Cleanup(func() { check(t, l.Close()) })
+	return l, func() *Snapshot {
+		s, err := ReadLog(dir)
+		check(t, err)
+		return s
+	}, filepath.Join(dir, logName)
+}
+
 func FuzzLog(f *testing.F) {
-	dir := f.TempDir()
-	var closed Slot
-	l, err := CreateLog(dir, *sampleState(), 7, func(l *Log) { closed = l.AddHandle(1, 2, 0, kernel.IOCached) })
-	check(f, err)
-	l.Remove(closed)
-	l.MarkUnrecoverable(l.AddHandle(5, 3, 4, kernel.IOShared))
-	got, err := ReadLog(dir)
-	check(f, err)
-	want := []record{{Kind: kindHandle, Marked: true, Mode: kernel.IOShared, Arg: 4, ID: 5, Ino: 3}}
-	if got.Session != 7 || got.Committed || len(got.base.Locks) > 0 || !slices.Equal(got.records, want) {
-		f.Fatalf("got %+v", got)
+	l, read, path := newLog(f)
+	l.Remove(l.AddHandle(1, 2, 0, kernel.IOCached, 0))
+	l.AddHandleOwner(l.AddHandle(5, 3, 4, kernel.IOShared, 0), 5, cfs.LockFlock, 8)
+	want := record{Kind: kindHandle, Marked: true, Mode: uint8(kernel.IOShared), Arg: 4, ID: 5, Ino: 3}
+	if got := read(); got.Session != 7 || got.aliveNS != 9 || got.Committed || len(got.base.Locks) > 0 || got.records[0] != want {
+		f.Fatalf("got session %d and %+v", got.Session, got.records[0])
 	}
-	raw, err := os.ReadFile(dir + "/" + logName)
+	l.SetLocks(3, cfs.LockFlock, 8, []cfs.Lock{{Type: cfs.LockWrite}})
+	l.AddPending(3, client.PendingChange)
+	losses := NewLosses()
+	losses.SetLog(l)
+	losses.Put(MountKey(), Loss{})
+	losses.MarkSeen(MountKey(), 1)
+	raw, err := os.ReadFile(path)
 	check(f, err)
-	f.Add(raw)
+	f.Add(raw[:l.end])
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if got, err := decodeLog(b); err == nil && len(got.records)*slotBytes >= len(b) {
-			t.Errorf("%d records in %d bytes", len(got.records), len(b))
+		got, err := decodeLog(b)
+		if err != nil {
+			return
+		}
+		n := len(got.locks()) + len(got.handleOwners()) + len(got.Losses().Keys(ScopeInode)) + len(got.pending())
+		if len(got.records)*slotBytes >= len(b) || n > len(got.records) {
+			t.Errorf("%d records and %d items in %d bytes", len(got.records), n, len(b))
 		}
 	})
+}
+
+func TestPendingChangesOfAnInodeAreCombined(t *testing.T) {
+	l, read, _ := newLog(t)
+	data := l.AddPending(3, client.PendingChange)
+	l.SetPending(data, client.PendingChange|client.PendingData)
+	l.AddPending(3, client.PendingChange|client.PendingOrdered)
+	l.SetPending(l.AddPending(4, client.PendingChange), 0)
+	want := map[cfs.Ino]client.Pending{3: client.PendingChange | client.PendingData | client.PendingOrdered}
+	if got := read().pending(); !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestRecordingDoesNotAllocateOrGrow(t *testing.T) {
+	if invariants.Race {
+		t.Skip("the race detector allocates")
+	}
+	l, _, _ := newLog(t)
+	cycle := func() {
+		handle, id := l.AddHandle(1, 2, 0, kernel.IOCached, 0), l.AddPending(2, client.PendingChange)
+		l.SetPending(id, client.PendingChange|client.PendingData)
+		l.SetPending(id, 0)
+		l.Remove(handle)
+	}
+	cycle()
+	size := l.size
+	if n := testing.AllocsPerRun(10000, cycle); n != 0 || l.size != size {
+		t.Errorf("%v allocations; the log grew from %d to %d bytes", n, size, l.size)
+	}
+}
+
+func TestFullLogRefusesRecords(t *testing.T) {
+	l, read, _ := newLog(t)
+	l.limit = l.size + 2*slotBytes
+	handle, id := l.AddHandle(1, 2, 0, kernel.IOCached, 0), l.AddPending(2, client.PendingChange)
+	if handle == 0 || id == 0 || l.AddPending(3, client.PendingChange) != 0 || l.AddHandleOwner(handle, 1, cfs.LockPosix, 1) != 0 {
+		t.Fatal("the log does not hold exactly two records")
+	}
+	if l.SetLocks(2, cfs.LockPosix, 1, []cfs.Lock{{Type: cfs.LockRead}}); read().flags&flagLocksMissing == 0 {
+		t.Error("a successor would not know that a lock is missing")
+	}
+	if l.SetPending(id, 0); l.AddPending(3, client.PendingChange) == 0 {
+		t.Error("a free slot is not reused")
+	}
+}
+
+func TestLocksAreReplacedAndExclusiveOnesComeFirst(t *testing.T) {
+	l, read, _ := newLog(t)
+	lock := func(typ cfs.LockType, start, end uint64) cfs.Lock {
+		return cfs.Lock{Kind: cfs.LockPosix, Owner: 8, Type: typ, Start: start, End: end, PID: 11}
+	}
+	shared, exclusive := lock(cfs.LockRead, 0, 9), lock(cfs.LockWrite, 20, cfs.MaxLockEnd)
+	l.SetLocks(3, cfs.LockPosix, 8, []cfs.Lock{shared, lock(cfs.LockWrite, 10, 12)})
+	l.SetLocks(3, cfs.LockPosix, 8, []cfs.Lock{shared, exclusive})
+	if got := read().locks()[lockOwner{3, cfs.LockPosix, 8}]; !slices.Equal(got, []cfs.Lock{exclusive, shared}) {
+		t.Errorf("got %+v", got)
+	}
+	l.SetLocks(3, cfs.LockPosix, 8, nil)
+	if slices.ContainsFunc(read().records, func(r record) bool { return r.Kind != 0 }) || len(l.locks) > 0 {
+		t.Error("records are left after the unlock")
+	}
+}
+
+func TestLossesSurviveSuccessors(t *testing.T) {
+	losses, want := NewLosses(), Loss{Ticks: 5, Volume: 6, Incomplete: true, MtimeNS: -7}
+	losses.UnknownPast = true
+	losses.Put(InodeKey(3), want)
+	losses.MarkSeen(InodeKey(3), 100)
+	for i := range Job(2) {
+		l, read, _ := newLog(t)
+		losses.SetLog(l)
+		losses.MarkSeen(InodeKey(3), 101+i)
+		losses.Put(NamesKey(3), Loss{})
+		losses.MarkSeen(NamesKey(3), 103)
+		losses.Remove(NamesKey(3))
+		losses = read().Losses()
+	}
+	if got, _ := losses.Get(InodeKey(3)); got != want || !losses.UnknownPast || len(losses.Keys(ScopeNames)) > 0 {
+		t.Errorf("got %+v, unknown past: %v", got, losses.UnknownPast)
+	}
+	for job := Job(100); job <= 103; job++ {
+		if got := losses.IsNew(InodeKey(3), job); got != (job == 103) {
+			t.Errorf("the loss is new to job %d: %v", job, got)
+		}
+	}
+}
+
+func BenchmarkPending(b *testing.B) {
+	l, _, _ := newLog(b)
+	for b.Loop() {
+		l.SetPending(l.AddPending(2, client.PendingChange), 0)
+	}
 }
 
 func check(t testing.TB, err error) {

@@ -25,7 +25,8 @@ const (
 	// repeatable has a bit for each opcode that is safe to serve twice: LOOKUP, GETATTR, READLINK,
 	// OPEN, STATFS, RELEASE, FLUSH, OPENDIR, RELEASEDIR, GETLK, LSEEK, STATX and those named here.
 	repeatable uint64 = 1<<1 | 1<<3 | 1<<5 | 1<<14 | 1<<17 | 1<<18 | 1<<25 | 1<<27 | 1<<29 | 1<<31 | 1<<46 | 1<<52 |
-		1<<opRead | 1<<opGetXattr | 1<<opListXattr | 1<<opReadDir | 1<<opReadDirPlus | 1<<opInterrupt
+		1<<opRead | 1<<opGetXattr | 1<<opListXattr | 1<<opReadDir | 1<<opReadDirPlus | 1<<opInterrupt |
+		1<<opSetLk | 1<<opSetLkw
 )
 
 // DevState is what another process needs to serve a connection, besides its descriptor.

@@ -178,6 +178,27 @@ func (m *Manager) SetLog(l *handover.Log) {
 		m.handleLog = l
 		for _, p := range m.allPins() {
 			p.slot = l.AddPin(p.ino, p.id, p.file.File)
+			if p.watched.Load() {
+				l.SetPinFlags(p.slot, handover.PinMappable, 0)
+			}
 		}
 	}
 }
+
+// Synced records that the handle's file has been synced.
+func (h *Handle) Synced() {
+	if h.pin != nil {
+		h.pin.markSynced()
+	}
+}
+
+// MarkAllSynced records that the data of all backing files has been synced.
+func (m *Manager) MarkAllSynced() {
+	if m.AnyWritten() {
+		for _, ino := range m.Inodes() {
+			m.withWritten(ino, (*pin).markSynced)
+		}
+	}
+}
+
+func (p *pin) markSynced() { p.m.handleLog.SetPinFlags(p.slot, 0, handover.PinUnsynced) }

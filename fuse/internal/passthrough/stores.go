@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/handover"
 )
 
 const (
@@ -35,6 +36,7 @@ type storeWatcher struct {
 // watchStores starts the pin's storeWatcher, once. It runs until the pin ends.
 func (p *pin) watchStores() {
 	if !p.watched.Swap(true) {
+		p.m.handleLog.SetPinFlags(p.slot, handover.PinMappable, 0)
 		p.m.wg.Go((&storeWatcher{pin: p}).run)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/handover"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -89,6 +90,7 @@ func (m *Manager) pinEmptyLocked(n *inode, flags, mode uint32, hasQuota bool) Ou
 	}
 	p := n.pin
 	p.detached, p.modified, p.localSince, p.hashes = true, true, time.Now(), &blockHashes{seed: rand.Uint64()}
+	m.handleLog.SetPinFlags(p.slot, handover.PinUnsynced, 0)
 	p.resetTimes()
 	_, lease := m.cfg.Rights.LeasedAttr(n.ino)
 	p.synced.Store(&version{mark: lease.Mark})

@@ -71,3 +71,14 @@ func TestRoster(t *testing.T) {
 	}
 	after(0, 0)
 }
+
+func TestRecoveryIsReturnedOncePerSession(t *testing.T) {
+	var table Table
+	for i, session := range []uint64{1, 1, 2} {
+		m := &wirepb.Heartbeat{Session: session, MountRecovery: &wirepb.MountRecovery{LostInodes: 3}}
+		table.Heartbeat(m, &wire.Peer{}, time.Now())
+		if got := table.Recovery(m); (got == nil) != (i == 1) {
+			t.Errorf("heartbeat %d: got %v", i, got)
+		}
+	}
+}

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -127,6 +126,9 @@ func (b bind) setGroup(dir int) error {
 	return unix.Fchmod(dir, st.Mode&^unix.S_IFMT|bits)
 }
 
+// maxLossesLogged bounds the paths in a report of lost changes.
+const maxLossesLogged = 16
+
 // unpublish commits a volume's files, unmounts it, and removes the target if that is empty. It only
 // logs a loss, because an error would keep the pod from ending and bring nothing back.
 func unpublish(target string, log *slog.Logger) error {
@@ -144,9 +146,10 @@ func unpublish(target string, log *slog.Logger) error {
 			return os.NewSyscallError("umount", err)
 		}
 		// The uncovered directory dates from the publication.
-		crash := mountkeep.LastCrash(m.Dev)
-		if info, err := os.Lstat(target); err == nil && crash.After(info.ModTime()) {
-			lost = fmt.Errorf("the mount was recovered from a crash at %s", crash.Format(time.RFC3339))
+		if info, err := os.Lstat(target); err == nil {
+			if paths := mountkeep.Losses(m.Dev, m.Root, info.ModTime()); len(paths) > 0 {
+				lost = fmt.Errorf("the mount was recovered from a crash that affected %d paths: %q", len(paths), paths[:min(len(paths), maxLossesLogged)])
+			}
 		}
 		if lost != nil {
 			log.Error("changes that the pod did not sync may be lost", "target", target, "why", lost)

@@ -1,0 +1,72 @@
+package fuse
+
+import (
+	"os"
+	"os/exec"
+	"syscall"
+	"testing"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/handover"
+	"github.com/claudefs/claudefs/internal/testkit"
+)
+
+// startProcess returns the ID of a new child process, which may lead a new session.
+func startProcess(t *testing.T, newSession bool) uint32 {
+	cmd := exec.Command("sleep", "600")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: newSession}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
+	return uint32(cmd.Process.Pid)
+}
+
+// Not every kernel sends SYNCFS, so the test calls the handlers.
+func TestLossIsReportedOnceToEachJob(t *testing.T) {
+	if procIsForeign() {
+		t.Skip("/proc does not show this process")
+	}
+	self, other := uint32(os.Getpid()), startProcess(t, false)
+	loss := handover.Loss{Ticks: ticksSinceBoot()}
+	testkit.Eventually(t, "the next tick", func() bool { return ticksSinceBoot() > loss.Ticks })
+	child, later, latest := startProcess(t, false), startProcess(t, true), startProcess(t, true)
+
+	fs, losses := newFileSystem(newMemFS().backend(), testLogger(t), NewMetrics(nil)), handover.NewLosses()
+	losses.Put(handover.MountKey(), loss)
+	losses.Put(handover.NamesKey(0), loss)
+	fs.guardLosses(losses)
+	header := func(pid uint32) gofuse.InHeader {
+		return gofuse.InHeader{NodeId: uint64(cfs.RootIno), Caller: gofuse.Caller{Pid: pid}}
+	}
+	syncfs := func(pid uint32) gofuse.Status { return fs.SyncFS(nil, new(header(pid))) }
+	names := 0
+	mkdir := func(pid uint32) gofuse.Status {
+		names++
+		return fs.Mkdir(nil, &gofuse.MkdirIn{InHeader: header(pid), Mode: 0o755}, string(rune('a'+names)), &gofuse.EntryOut{})
+	}
+	for i, step := range []struct {
+		call func(uint32) gofuse.Status
+		pid  uint32
+		want gofuse.Status
+	}{
+		{mkdir, later, gofuse.OK}, // It cannot have written what was lost.
+		{syncfs, later, gofuse.EIO},
+		{syncfs, latest, gofuse.OK},
+		{syncfs, other, gofuse.EIO},
+		{syncfs, other, gofuse.OK},
+		{mkdir, other, gofuse.OK}, // It knows of the loss.
+		{mkdir, child, gofuse.EIO},
+		{mkdir, self, gofuse.OK},
+		{syncfs, self, gofuse.EIO},
+		{syncfs, child, gofuse.OK},
+		{mkdir, 0, gofuse.EIO},
+		{mkdir, 0, gofuse.OK},
+	} {
+		if got := step.call(step.pid); got != step.want {
+			t.Errorf("step %d: got %v, want %v", i, got, step.want)
+		}
+	}
+}
