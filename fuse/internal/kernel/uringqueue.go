@@ -78,8 +78,9 @@ type uringEntry struct {
 	in             [3][]byte
 	op             uint32
 	unique, commit uint64
-	payloadBytes   int // of the request
-	replyBytes     int // with the header
+	payloadBytes   int  // of the request
+	replyBytes     int  // with the header
+	busy           bool // a goroutine serves it, and uringQueue.busy counts it
 }
 
 // mapAnonymous maps n bytes, which take no memory until they are used.
@@ -214,17 +215,26 @@ func (t *uringThread) Answered(tag uint32, res int32) {
 		t.serveAsync(e)
 	case e.op == opSetLk && int(q.busy.Load()) >= q.u.depth/2:
 		t.serveAsync(e) // It may wait for the WRITEs of mapped pages, which need a free entry.
+	case t.async > 0: // It may wait for the reply in another entry, which only this thread can send.
+		q.markBusy()
+		e.busy = true
+		t.startWorker(e)
 	default:
-		// With a spare thread, few requests arrive while the kernel has no entry. See kick.
-		if q.busy.Add(1)+1 >= q.size.Load() {
-			q.addThread(false)
-		}
+		q.markBusy()
 		t.loop.SetRoaming(e.isLargeReadAhead())
 		t.serving.Store(e.unique)
 		e.replyBytes = q.u.handle(e.in[:], e.head[:outHeaderBytes], e.payload)
 		t.serving.Store(0)
 		q.busy.Add(-1)
 		t.reply(e)
+	}
+}
+
+// markBusy counts a thread that has no free entry left. With a spare thread, few requests arrive
+// while the kernel has no entry. See kick.
+func (q *uringQueue) markBusy() {
+	if q.busy.Add(1)+1 >= q.size.Load() {
+		q.addThread(false)
 	}
 }
 
@@ -242,15 +252,7 @@ func (t *uringThread) entryCanceled(errno unix.Errno) {
 // another, so that an unlock always finds one. That takes only address space until it is used.
 func (t *uringThread) serveAsync(e *uringEntry) {
 	u, log, node := t.q.u, t.q.u.cfg.Logger, binary.LittleEndian.Uint64(e.head[nodeAt:])
-	u.workers.Add(1)
-	go func() {
-		defer u.workers.Done()
-		e.replyBytes = u.handleAsync(e.in[:], e.head[:outHeaderBytes], e.payload)
-		if err := t.loop.Post(e.tag); err != nil {
-			log.Error("cannot reply to a FUSE request", "queue", t.q.id, "err", err)
-		}
-	}()
-	if t.async++; t.async < t.live {
+	if t.startWorker(e); t.async < t.live {
 		return
 	}
 	if err := t.register(); err != nil {
@@ -263,10 +265,26 @@ func (t *uringThread) serveAsync(e *uringEntry) {
 	}
 }
 
+// startWorker starts the goroutine that serves an entry's request.
+func (t *uringThread) startWorker(e *uringEntry) {
+	u := t.q.u
+	t.async++
+	u.workers.Go(func() {
+		e.replyBytes = u.handleAsync(e.in[:], e.head[:outHeaderBytes], e.payload)
+		if err := t.loop.Post(e.tag); err != nil {
+			u.cfg.Logger.Error("cannot reply to a FUSE request", "queue", t.q.id, "err", err)
+		}
+	})
+}
+
 // Posted implements iopath.LoopHandler. A goroutine has put a reply into the entry.
 func (t *uringThread) Posted(tag uint32) {
-	t.async--
-	t.reply(t.entries[tag])
+	e := t.entries[tag]
+	if t.async--; e.busy {
+		e.busy = false
+		t.q.busy.Add(-1)
+	}
+	t.reply(e)
 }
 
 // isLargeReadAhead reports whether the request is a large READ for the page cache. The reader does
