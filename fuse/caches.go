@@ -40,14 +40,14 @@ const (
 type caches struct {
 	entries *entryCache
 
-	inodes   recent   // whose attributes the kernel may have
-	recalled inoTable // when inodes were recalled last
-	unsure   inoTable // those whose pages are to be dropped once more
-	passed   inoTable // when inodes were written past their pages last
-	forced   inoTable // when inodes were last passed to force
-	filling  inoTable // when a READ last began to fill the pages of inodes
-	privs    privVersions
-	born     time.Time
+	inodes    recent   // whose attributes the kernel may have
+	recalled  inoTable // when inodes were recalled last
+	unsure    inoTable // those whose pages are to be dropped once more
+	passed    inoTable // when inodes were written past their pages last
+	protected inoTable // when inodes were last passed to protectReply
+	filling   inoTable // when a READ last began to fill the pages of inodes
+	privs     privVersions
+	born      time.Time
 
 	pages      pageIO
 	forgetting chan struct{}
@@ -65,10 +65,11 @@ const (
 	tellInode tell = iota
 	tellNames
 	tellAll
+	tellSize
 	tellEnd
 )
 
-var tellNamed = [tellEnd]string{"inode", "names", "all"}
+var tellNamed = [tellEnd]string{"inode", "names", "all", "size"}
 
 func newCaches(fs *fileSystem) *caches {
 	return &caches{fs: fs, entries: newEntryCache(), born: time.Now(), forgetting: make(chan struct{}, maxForgetting)}
@@ -86,9 +87,21 @@ func (fs *fileSystem) attrTTL(a *cfs.Attr) time.Duration {
 }
 
 // force precedes attrTTL for a reply that the kernel stores even if an invalidation has overtaken
-// it: that of SETATTR, or of a request that adds an entry for a cached inode. The next invalidation
-// waits until the reply has arrived.
-func (k *caches) force(i cfs.Ino) { k.forced.swap(i, k.now()) }
+// it: that of SETATTR, or of a request that adds an entry for a cached inode.
+func (k *caches) force(r *request, a *cfs.Attr) {
+	k.protectReply(a.Ino)
+	k.fs.sizer.views.get(a.Ino).keepSize(r, a)
+}
+
+// protectReply makes the next notification about an inode wait until a reply has arrived.
+func (k *caches) protectReply(i cfs.Ino) { k.protected.swap(i, k.now()) }
+
+// awaitProtected waits for the last reply that was passed to protectReply.
+func (k *caches) awaitProtected(i cfs.Ino) {
+	if at, ok := k.protected.get(i); ok {
+		time.Sleep(intoKernel - time.Duration(k.now()-at))
+	}
+}
 
 // leasedTTL is attrTTL of the cluster's attributes.
 func (fs *fileSystem) leasedTTL(a *cfs.Attr) time.Duration {
@@ -111,6 +124,7 @@ func (fs *fileSystem) leasedTTL(a *cfs.Attr) time.Duration {
 func (k *caches) ForgetInode(i cfs.Ino) {
 	k.privs.invalidate(i)
 	k.recalled.swap(i, k.now())
+	k.fs.sizer.views.get(i).recalled()
 	pausing, done := k.pausing.Next(), make(chan struct{})
 	go func() {
 		defer close(done)
@@ -136,9 +150,7 @@ func (k *caches) pause() {
 }
 
 func (k *caches) forgetInode(i cfs.Ino) {
-	if at, ok := k.forced.get(i); ok {
-		time.Sleep(intoKernel - time.Duration(k.now()-at))
-	}
+	k.awaitProtected(i)
 	k.forgetting <- struct{}{}
 	defer func() { <-k.forgetting }()
 	drop := func() error {
@@ -169,17 +181,23 @@ func (k *caches) dropInode(i cfs.Ino) error {
 		}
 		k.pages.wait(i)
 	}
-	return k.fs.kernel.InvalidateInode(i, 0, 0)
+	return k.fs.sizer.views.get(i).dropPages(func() error { return k.fs.kernel.InvalidateInode(i, 0, 0) })
 }
 
 // pagesFilled records that the kernel has pages of a file. Without a lease no recall drops them, so
 // they are dropped soon if another client may be changing the file. A read(2) would notice the
 // change, but a mapping would not.
 func (k *caches) pagesFilled(i cfs.Ino) {
-	at, ok := k.recalled.get(i)
-	if (ok && k.now() <= at+uint64(unsureFor) || k.fs.Shared(i)) && k.fs.mark(i) == 0 {
+	k.fs.sizer.views.get(i).filled()
+	if k.mayBeChanging(i) && k.fs.mark(i) == 0 {
 		k.dropSoon(i)
 	}
+}
+
+// mayBeChanging reports whether another client may be changing an open file.
+func (k *caches) mayBeChanging(i cfs.Ino) bool {
+	at, ok := k.recalled.get(i)
+	return ok && k.now() <= at+uint64(unsureFor) || k.fs.Shared(i)
 }
 
 // pagesPassed takes note of a write past the pages. The kernel drops them before such a write, and after one that somebody waits for,
@@ -237,6 +255,9 @@ func (k *caches) expireEntry(e entryKey) error {
 func (k *caches) ForgetAll() {
 	k.privs.invalidateAll()
 	k.fs.metrics.told[tellAll].Inc()
+	for _, h := range k.fs.files.all {
+		k.fs.sizer.views.get(h.ino).recalled()
+	}
 	time.Sleep(intoKernel) // A reply in flight could undo the invalidation.
 	k.inodes.each(func(i cfs.Ino) { k.tell(tellInode, k.fs.kernel.InvalidateInode(i, -1, 0)) })
 	k.dropOpen(func(*openFile) bool { return true })

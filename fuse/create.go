@@ -74,6 +74,8 @@ func (fs *fileSystem) openCreated(r *request, k entryKey, f file, a *cfs.Attr, f
 	v := fileVersion{a.Gen, fs.mark(a.Ino)}
 	fs.pageCache.validate(h, v, false)
 	fs.pageCache.confirm(a.Ino, v) // A new file has no pages.
+	h.view.trust()
+	h.view.opened(a, v)
 	fs.setBare(a.Ino)
 	fs.fillEntry(r, &out.EntryOut, k, a)
 	return nil
@@ -100,7 +102,7 @@ func (fs *fileSystem) openExisting(r *request, k entryKey, a *cfs.Attr, in *gofu
 	} else if in.Flags&syscall.O_TRUNC != 0 {
 		a.Size = 0
 	}
-	fs.caches.force(a.Ino)
+	fs.caches.force(r, a)
 	fs.fillEntry(r, &out.EntryOut, k, a)
 	return nil
 }

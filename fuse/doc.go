@@ -25,6 +25,9 @@
 // not deadlock, are in docs/dev/decisions/016-kernel-caches.md. After a suspension of the machine,
 // the kernel also uses its caches for the rest of maxKernelTTL.
 //
+// The kernel may discard a reply with attributes. So the daemon raises the size of a file that other
+// mounts write with a notification, before it replies (sizes.go).
+//
 // The writeback cache is off: a write(2) reaches the client before it returns. A store to a mapping
 // reaches it at msync, through the kernel's flusher, or when a recall drops the page. Appending
 // handles, and new handles of a write-shared file, bypass the page cache (iomode.go).

@@ -40,6 +40,7 @@ type openFile struct {
 	unconfirmed atomic.Pointer[fileVersion]
 
 	mode kernel.IOMode
+	view *view
 	pass passthrough.Handle
 
 	// other is the same file with O_APPEND the other way round, opened when first
@@ -105,6 +106,10 @@ func (fs *fileSystem) install(r *request, ino cfs.Ino, f file, flags uint32, out
 func (fs *fileSystem) countHandle(h *openFile, by int) {
 	fs.metrics.open.Add(float64(by))
 	fs.pageCache.countHandle(h.ino, by)
+	if v := fs.sizer.views.ref(h.ino, by); by > 0 {
+		h.view = v
+		v.setMode(h.mode)
+	}
 }
 
 // abandon closes a file that could not be opened in full, because of err.
@@ -159,22 +164,39 @@ func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) e
 	if !h.needsFlush() {
 		out.OpenFlags |= gofuse.FOPEN_NOFLUSH
 	}
-	if h.mode != kernel.IOCached {
-		return nil // the kernel drops its pages
+	if !fs.caches.mayBeChanging(ino) {
+		h.view.trust()
 	}
-	if v, valid := fs.validatePages(r, h); valid {
+	if h.mode == kernel.IOCached && fs.keepPages(r, h) {
 		out.OpenFlags |= gofuse.FOPEN_KEEP_CACHE
-		fs.metrics.opens.kept.Inc()
-		fs.caches.pagesFilled(ino)
-	} else if fs.give(r, h) {
-		fs.pageCache.confirm(ino, v)
-		out.OpenFlags |= gofuse.FOPEN_KEEP_CACHE
-		fs.metrics.opens.given.Inc()
 	} else {
-		h.unconfirmed.Store(new(v))
-		fs.metrics.opens.dropped.Inc()
+		h.view.emptied()
+	}
+	if h.flags&syscall.O_ACCMODE != syscall.O_WRONLY && !h.fresh { // It may be sent or mapped.
+		fs.sizer.sync(r, ino)
 	}
 	return nil
+}
+
+// keepPages reports whether the kernel may keep its pages at the open of a handle that uses them.
+func (fs *fileSystem) keepPages(r *request, h *openFile) bool {
+	a, v, valid := fs.validatePages(r, h)
+	if a.Ino != 0 {
+		h.view.opened(&a, v)
+	}
+	switch {
+	case valid:
+		fs.metrics.opens.kept.Inc()
+		fs.caches.pagesFilled(h.ino)
+	case fs.give(r, h):
+		fs.pageCache.confirm(h.ino, v)
+		fs.metrics.opens.given.Inc()
+	default:
+		h.unconfirmed.Store(new(v))
+		fs.metrics.opens.dropped.Inc()
+		return false
+	}
+	return true
 }
 
 // emptied truncates a file that is opened with O_TRUNC.
@@ -198,20 +220,20 @@ func (fs *fileSystem) resizing(r *request, i cfs.Ino, do func() (cfs.Attr, error
 	if err := fs.giving.resizing(r, i); err != nil {
 		return cfs.Attr{}, err
 	}
-	return fs.pass.Resize(r, i, do)
+	return fs.sizer.truncate(i, func() (cfs.Attr, error) { return fs.pass.Resize(r, i, do) })
 }
 
-// validatePages returns the current version of a handle's file, and reports whether the kernel's
-// pages hold it. See pageCache.validate.
-func (fs *fileSystem) validatePages(r *request, h *openFile) (fileVersion, bool) {
+// validatePages returns the current attributes and version of a handle's file, and reports whether
+// the kernel's pages hold that version. See pageCache.validate.
+func (fs *fileSystem) validatePages(r *request, h *openFile) (cfs.Attr, fileVersion, bool) {
 	a, err := fs.inodes.GetAttr(r, h.ino)
 	if err != nil {
 		fs.pageCache.invalidate(h.ino)
-		return fileVersion{}, false
+		return cfs.Attr{}, fileVersion{}, false
 	}
 	leased, lease := fs.LeasedAttr(h.ino)
 	v := fileVersion{a.Gen, lease.Mark}
-	return v, fs.pageCache.validate(h, v, lease.TTL > 0 && leased.Gen == a.Gen) && !fs.caches.arePassed(h.ino)
+	return a, v, fs.pageCache.validate(h, v, lease.TTL > 0 && leased.Gen == a.Gen) && !fs.caches.arePassed(h.ino)
 }
 
 // distrust has the next open drop the kernel's pages of a file whose writes have
@@ -265,6 +287,7 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte
 		fs.evictBypassedPages(h, in.Offset, len(buf))
 	} else {
 		fs.caches.filling.swap(h.ino, fs.caches.now())
+		h.view.filled()
 	}
 	n, err := h.pass.Read(r, h.file, buf, in.Offset)
 	if err != nil {
@@ -274,6 +297,9 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte
 	fs.users.Read(in.Uid, n)
 	if !direct {
 		fs.caches.pagesFilled(h.ino)
+		if n < len(buf) {
+			h.view.readShort(in.Offset + uint64(n))
+		}
 	}
 	return gofuse.ReadResultData(buf[:n]), r.end(nil)
 }
@@ -297,6 +323,7 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 	if h.usesPages(in.Flags) {
 		fs.caches.pages.begin(h.ino)
 		defer fs.caches.pages.end(h.ino)
+		h.view.filled()
 	}
 	r.origin = client.Origin{Opened: h.opened, Deferred: in.WriteFlags&gofuse.WRITE_CACHE != 0}
 	if r.origin.Deferred {
@@ -326,6 +353,9 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 	// The kernel drops the pages before a write past them, but not those that are read during it.
 	if in.Flags&syscall.O_DIRECT != 0 && h.mode == kernel.IOCached || direct && h.mode == kernel.IOShared && fs.caches.filledDuring(r, h.ino) {
 		fs.caches.pagesPassed(h.ino)
+	}
+	if n > 0 {
+		h.view.wrote(in.Offset + uint64(n))
 	}
 	fs.metrics.bytes.written.Add(float64(n))
 	fs.users.Wrote(in.Uid, n)

@@ -51,6 +51,7 @@ type fileSystem struct {
 	guard     *lossGuard    // nil unless the mount has been recovered
 	retries   retries
 	rechecker rechecker
+	sizer     sizer
 	giving    giving
 	lockWaits chan struct{} // a place for each SetLkw
 	unlocking unlocking
@@ -103,6 +104,7 @@ func newFileSystem(b backend, log *slog.Logger, m *Metrics) *fileSystem {
 		giving:          giving{of: map[cfs.Ino]chan struct{}{}, resize: map[cfs.Ino]int{}},
 	}
 	fs.caches, fs.rechecker.fs = newCaches(fs), fs
+	fs.sizer = sizer{fs: fs, updates: make(chan struct{}, maxSizeUpdates)}
 	return fs
 }
 
@@ -186,6 +188,8 @@ func (fs *fileSystem) fillEntry(r *request, out *gofuse.EntryOut, k entryKey, a 
 func (fs *fileSystem) fillAttr(out *gofuse.Attr, a *cfs.Attr) {
 	if a.IsDir() && a.Ino != cfs.RootIno {
 		fs.retries.dirs.swap(a.Ino, 0)
+	} else if a.IsRegular() {
+		fs.sizer.views.get(a.Ino).reported(a)
 	}
 	out.Ino = shownIno(a.Ino, fs.liveInodes)
 	out.Size = a.Size

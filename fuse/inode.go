@@ -12,10 +12,14 @@ import (
 	"github.com/claudefs/claudefs/perm"
 )
 
-// GetAttr is stat(2).
+// GetAttr is stat(2), or the kernel's refresh of the size or the permissions.
 func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.AttrOut) gofuse.Status {
 	r := fs.begin(opGetAttr, cancel, &in.InHeader)
-	a, err := fs.inodes.GetAttr(r, cfs.Ino(in.NodeId))
+	use := useAttrs
+	if in.Flags()&gofuse.FUSE_GETATTR_FH != 0 {
+		use = useSize
+	}
+	a, err := fs.sizer.getAttr(r, r.node, use)
 	if err == nil {
 		out.SetTimeout(fs.attrTTL(&a))
 		fs.fillAttr(&out.Attr, &a)
@@ -27,11 +31,12 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out 
 // Statx is statx(2) where it asks for what GETATTR lacks: the time of birth.
 func (fs *fileSystem) Statx(cancel <-chan struct{}, in *gofuse.StatxIn, out *gofuse.StatxOut) gofuse.Status {
 	r := fs.begin(opStatx, cancel, &in.InHeader)
-	a, err := fs.inodes.GetAttr(r, cfs.Ino(in.NodeId))
+	a, err := fs.sizer.getAttr(r, r.node, useAttrs)
 	if err != nil {
 		return r.end(gone(err))
 	}
 	out.SetTimeout(fs.attrTTL(&a))
+	fs.sizer.views.get(a.Ino).reported(&a)
 	out.Mask = unix.STATX_BASIC_STATS | unix.STATX_BTIME
 	out.Blksize = preferredIOBytes
 	out.Ino, out.Size, out.Blocks = shownIno(a.Ino, fs.liveInodes), a.Size, a.Blocks
@@ -85,7 +90,7 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out 
 		a, err = fs.inodes.GetAttr(r, ino)
 	}
 	if err == nil {
-		fs.caches.force(ino)
+		fs.caches.force(r, &a)
 		out.SetTimeout(fs.attrTTL(&a))
 		fs.fillAttr(&out.Attr, &a)
 	}

@@ -268,6 +268,7 @@ func (fs *fileSystem) setLock(r *request, in *gofuse.LkIn, wait bool) error {
 		return nil
 	}
 	fs.freshen(r, h)
+	fs.sizer.sync(r, h.ino)
 	return h.pass.Refresh(r)
 }
 
@@ -285,7 +286,7 @@ func (fs *fileSystem) freshen(r *request, h *openFile) {
 	if fs.kernel == nil {
 		return
 	}
-	v, valid := fs.validatePages(r, h)
+	_, v, valid := fs.validatePages(r, h)
 	if valid {
 		return
 	}

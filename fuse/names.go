@@ -112,7 +112,7 @@ func (fs *fileSystem) Link(cancel <-chan struct{}, in *gofuse.LinkIn, name strin
 	}
 	a, err := fs.namespace.Link(r, cred(&in.InHeader), cfs.Ino(in.Oldnodeid), cfs.Ino(in.NodeId), name)
 	if err == nil {
-		fs.caches.force(a.Ino)
+		fs.caches.force(r, &a)
 		fs.fillEntry(r, out, entryKey{cfs.Ino(in.NodeId), name}, &a)
 	}
 	return r.end(err)

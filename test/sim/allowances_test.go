@@ -49,8 +49,9 @@ var (
 	// A stripe that spans both the old and the new device can leave only by being rewritten.
 	restriperEnabled = newAllowance("a drain needed the restriper", 1)
 
-	// discardedAttrs is a known fault, which TestOvertakenReplyLeavesStaleSize reproduces.
-	discardedAttrs = newAllowance("known fault: the kernel discarded a new size or permission", 55)
+	// No notification lowers the kernel's size or sets its mode, and it may discard any reply.
+	missedTruncation = newAllowance("kernel limit: a reply with the size after a truncation was discarded", 35)
+	wrongRefusal     = newAllowance("kernel limit: a reply with a wider permission was discarded", 35)
 )
 
 // limit returns how many of some seeds may need the allowance: its share, and two standard

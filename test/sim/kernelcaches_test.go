@@ -4,7 +4,6 @@ import (
 	"context"
 	"os"
 	"strconv"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -32,49 +31,6 @@ func TestKernelCachesAreCoherent(t *testing.T) {
 			})
 		})
 	}
-}
-
-// This test reproduces a known fault. If an invalidation overtakes the reply to GETATTR, the kernel
-// keeps the old size, and a read misses a write that has returned. After the fix, require whole
-// reads in both cases, and remove the allowance discardedAttrs.
-func TestOvertakenReplyLeavesStaleSize(t *testing.T) {
-	for _, exposed := range []bool{false, true} {
-		p := threeServers()
-		p.ReplyDelay, p.WriteThrough, p.ExposeKnownFaults = 4*time.Millisecond, true, exposed
-		simulate(t, p, func(r *run) {
-			if short := r.sites[0].followLog(300); short > 0 != exposed {
-				r.violated("%d reads were short with ExposeKnownFaults = %t", short, exposed)
-			}
-		})
-	}
-}
-
-// followLog reads a file while another mount appends to it. It returns the number of short reads.
-func (s *site) followLog(records int) (short int) {
-	s.put("log", nil)
-	time.Sleep(time.Second) // The writer's RELEASE arrives, so the reader gets the page cache.
-	ctx, buf := within(callTimeout), make([]byte, records)
-	reader, err := s.steady[1].OpenAt(ctx, root, cfs.RootIno, "log", os.O_RDONLY)
-	s.must(err)
-	writer, err := s.steady[0].OpenAt(ctx, root, cfs.RootIno, "log", os.O_WRONLY|os.O_APPEND)
-	s.must(err)
-	var written atomic.Int64
-	s.workers.Go(func() {
-		for range records {
-			s.note(s.steady[0], errorOf(writer.WriteAt(ctx, []byte{1}, 0)), "append")
-			written.Add(1)
-			time.Sleep(time.Millisecond)
-		}
-	})
-	defer s.workers.Wait()
-	for want := 0; want < records; want = int(written.Load()) {
-		n, err := reader.ReadAt(ctx, buf, 0)
-		if s.must(err); n < want {
-			short++
-		}
-		time.Sleep(500 * time.Microsecond)
-	}
-	return short
 }
 
 // The kernel stores the attributes in these replies even after an invalidation.

@@ -80,7 +80,8 @@ func (s *site) mountOn(start connector, cfg client.Config) *mount {
 	log := s.world.Log.With("at", m.name)
 	kernel := simkernel.Config{Seed: s.Seed + uint64(m.session)<<32, RequestTime: s.RequestTime, ReplyDelay: s.ReplyDelay, Old: s.OldKernel, Logger: log}
 	if !s.ExposeKnownFaults {
-		kernel.OnDiscard = func() { s.allow(discardedAttrs) }
+		kernel.OnMissedTruncation = func() { s.allow(missedTruncation) }
+		kernel.OnWrongRefusal = func() { s.allow(wrongRefusal) }
 	}
 	m.kernel = simkernel.New(kernel)
 	options := fuse.Options{Strict: s.Strict, CommitOnClose: s.CommitOnClose}

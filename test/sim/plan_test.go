@@ -50,7 +50,7 @@ type plan struct {
 	Strict, OldKernel       bool          `json:",omitempty"`
 	CommitOnClose           bool          `json:",omitempty"`
 	RequestTime, ReplyDelay time.Duration // see simkernel.Config
-	// ExposeKnownFaults disables the allowances that hide faults of the product.
+	// ExposeKnownFaults disables the allowances that hide faults, or limits of the kernel.
 	ExposeKnownFaults bool `json:",omitempty"`
 
 	Workloads, Commands, Faults []string // keys of the tables of the same names

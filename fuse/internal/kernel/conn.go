@@ -2,6 +2,7 @@ package kernel
 
 import (
 	"encoding/binary"
+	"errors"
 	"os"
 	"slices"
 	"sync"
@@ -133,10 +134,35 @@ func (c *Conn) InvalidateInode(ino cfs.Ino, off, n int64) error {
 
 // Store puts the first bytes of a file into the page cache. It waits for pages under I/O.
 func (c *Conn) Store(ino cfs.Ino, p []byte) error {
-	b := make([]byte, 24) // struct fuse_notify_store_out, from offset 0
-	binary.LittleEndian.PutUint64(b, c.nodeID(ino))
-	binary.LittleEndian.PutUint32(b[16:], uint32(len(p)))
-	return c.notify(notifyStore, b, p)
+	return c.notify(notifyStore, storeOut(c.nodeID(ino), 0, len(p)), p)
+}
+
+// Grow raises the kernel's size of a file to at least size, which must not be 0. If the size
+// changes, the kernel discards the attributes in the replies that are in flight. Grow then waits if
+// the last page is under I/O.
+//
+// It stores one byte from an invalid address. The kernel sets the size before it copies, so the
+// copy's failure leaves the content of the page as it is.
+func (c *Conn) Grow(ino cfs.Ino, size uint64) (err error) {
+	b := storeOut(c.nodeID(ino), size-1, 1)
+	if c.model != nil {
+		err = c.model.Notify(notifyStore, b)
+	} else {
+		err = c.notifyWithFault(notifyStore, b)
+	}
+	if errors.Is(err, unix.EFAULT) {
+		return nil
+	}
+	return err
+}
+
+// storeOut encodes struct fuse_notify_store_out.
+func storeOut(node, off uint64, size int) []byte {
+	b := make([]byte, 24)
+	binary.LittleEndian.PutUint64(b, node)
+	binary.LittleEndian.PutUint64(b[8:], off)
+	binary.LittleEndian.PutUint32(b[16:], uint32(size))
+	return b
 }
 
 // retrieve makes the kernel send an empty NOTIFY_REPLY request to the calling CPU's queue. unique

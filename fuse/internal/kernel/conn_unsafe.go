@@ -1,6 +1,7 @@
 package kernel
 
 import (
+	"encoding/binary"
 	"os"
 	"unsafe"
 
@@ -41,6 +42,25 @@ func (c *Conn) CloseBacking(id int32) error {
 	}
 	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(c.fd), iocBackingClose, uintptr(unsafe.Pointer(&id))); errno != 0 {
 		return os.NewSyscallError("unregister a backing file", errno)
+	}
+	return nil
+}
+
+// notifyWithFault sends a notification whose body is followed by one byte at address 0.
+func (c *Conn) notifyWithFault(code int32, body []byte) error {
+	b := append(make([]byte, outHeaderBytes, outHeaderBytes+len(body)), body...)
+	binary.LittleEndian.PutUint32(b, uint32(len(b)+1))
+	binary.LittleEndian.PutUint32(b[4:], uint32(code))
+	parts := [2]unix.Iovec{{Base: &b[0]}}
+	parts[0].SetLen(len(b))
+	parts[1].SetLen(1)
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	if c.fd < 0 {
+		return unix.ENODEV
+	}
+	if _, _, errno := unix.Syscall(unix.SYS_WRITEV, uintptr(c.fd), uintptr(unsafe.Pointer(&parts)), uintptr(len(parts))); errno != 0 {
+		return os.NewSyscallError("notify the kernel", errno)
 	}
 	return nil
 }

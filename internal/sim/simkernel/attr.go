@@ -13,7 +13,7 @@ import (
 // GetAttr is fstat(2).
 func (k *Kernel) GetAttr(ctx context.Context, id cfs.Ino) (a cfs.Attr, err error) {
 	err = k.runOn(ctx, cfs.Cred{}, id, func(t *thread, n *inode) error {
-		a, err = t.stat(n, attrAll)
+		a, err = t.stat(n)
 		return err
 	})
 	return a, err
@@ -30,7 +30,8 @@ func (k *Kernel) SetAttr(ctx context.Context, cred cfs.Cred, id cfs.Ino, mask cf
 			return kind.Errno()
 		}
 		n.resizing = mask&cfs.SetSize != 0
-		defer func() { n.resizing = false }()
+		n.truncating = n.resizing
+		defer func() { n.resizing, n.truncating = false, false }()
 		var out gofuse.AttrOut
 		err := t.request("SETATTR", id, func(h gofuse.InHeader) gofuse.Status { return t.fs.SetAttr(t.killed, setAttrIn(h, mask, &to), &out) })
 		if err != nil {

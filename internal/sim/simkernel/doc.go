@@ -19,11 +19,12 @@
 //     INVAL_ENTRY waits for that lock. An expired entry is revalidated without it.
 //   - Pages are locked during a READ or a partial WRITE, and INVAL_INODE waits for them. A new size
 //     or modification time drops them. Read-ahead and RELEASE are asynchronous.
+//   - STORE raises the size before it waits for a page. No notification lowers it.
 //   - A call that resolves a name is retried once after ESTALE.
 //
 // Where kernel versions differ, the model follows the one that guarantees less. It has no writable
-// mappings, O_DIRECT, passthrough, lseek, set-ID handling or limit of background requests. It does
-// not follow symbolic links, or lock a directory that is removed or renamed.
+// mappings, O_DIRECT, passthrough, set-ID handling or limit of background requests. It does not
+// follow symbolic links, or lock a directory that is removed or renamed.
 //
 // # Locking
 //

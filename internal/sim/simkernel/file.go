@@ -24,6 +24,7 @@ type File struct {
 	refs      int    // the descriptor, and the calls and READs in flight
 	nextRead  uint64 // the offset that continues the last read
 	readAhead uint64 // in bytes
+	writeEnd  uint64 // see Offset
 }
 
 // Open is open_by_handle_at(2).
@@ -96,7 +97,7 @@ func (t *thread) open(n *inode, flags uint32) (*File, error) {
 	}
 	if flags&syscall.O_TRUNC != 0 {
 		t.supersede(n, attrSize|attrTimes)
-		n.attr.Size = 0
+		n.attr.Size, n.truncated = 0, n.version
 	}
 	return t.newFile(n, flags, out), nil
 }

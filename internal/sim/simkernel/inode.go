@@ -33,6 +33,9 @@ type inode struct {
 	version  uint64 // Kernel.version at the last change
 	resizing bool   // a request that changes the size is in flight
 
+	truncating bool   // that request is a SETATTR
+	truncated  uint64 // Kernel.version when the size was last set or lowered
+
 	acl          *perm.ACL // nil if it is not cached
 	unprivileged bool      // a write has found no capabilities
 
@@ -84,7 +87,9 @@ func (k *Kernel) extend(n *inode, end uint64) {
 
 func (t *thread) storeAttr(n *inode, a *gofuse.Attr, timeout time.Duration) {
 	t.trace("stored", n.id, "size", a.Size, "mode", a.Mode, "uid", a.Uid, "timeout", timeout)
-	t.supersede(n, 0)
+	if t.supersede(n, 0); a.Size < n.attr.Size || n.truncating {
+		n.truncated = n.version
+	}
 	n.attr, n.expires, n.invalid, n.unprivileged = attrOf(a), deadline(timeout), 0, false
 }
 
@@ -135,28 +140,42 @@ func (t *thread) byHandle(id cfs.Ino) (*inode, error) {
 	return t.instantiate(out, sent), nil
 }
 
-// stat returns the cached attributes if the wanted ones are valid. Otherwise it returns those of a
-// GETATTR, even if the cache discards them.
-func (t *thread) stat(n *inode, want attrSet) (cfs.Attr, error) {
-	if n.has(want) {
+// stat returns the cached attributes if they are valid. Otherwise it returns those of a GETATTR,
+// even if the cache discards them.
+func (t *thread) stat(n *inode) (cfs.Attr, error) {
+	if n.has(attrAll) {
 		return n.attr, nil
 	}
-	var first cfs.Attr
+	return t.refreshSize(n, nil)
+}
+
+// refreshSize returns the first reply of refresh. It repeats a request that missed a truncation.
+// See Config.OnMissedTruncation.
+func (t *thread) refreshSize(n *inode, f *File) (first cfs.Attr, _ error) {
 	for {
-		a, stored, err := t.refresh(n)
-		if first = cmp.Or(first, a); err != nil || stored || a.Size == n.attr.Size || !t.repeats(n) {
+		size, sent := n.attr.Size, t.version
+		a, stored, err := t.refresh(n, f)
+		first = cmp.Or(first, a)
+		truncated := a.Size < size || n.truncating || n.truncated > sent
+		if err != nil || stored || a.Size == n.attr.Size || !truncated || !t.repeats(n, t.cfg.OnMissedTruncation) {
 			return first, err
 		}
 	}
 }
 
-// refresh sends GETATTR. It returns the reply, and reports whether the cache has stored it.
-func (t *thread) refresh(n *inode) (_ cfs.Attr, stored bool, _ error) {
+// refresh sends GETATTR, with a handle unless f is nil. It returns the reply, and reports whether
+// the cache has stored it.
+func (t *thread) refresh(n *inode, f *File) (_ cfs.Attr, stored bool, _ error) {
+	var in gofuse.GetAttrIn
 	var out gofuse.AttrOut
+	if f != nil {
+		in.Flags_, in.Fh_ = gofuse.FUSE_GETATTR_FH, f.open.Fh
+	}
 	n.acl = nil
 	sent := t.version
 	err := t.request("GETATTR", n.id, func(h gofuse.InHeader) gofuse.Status {
-		return t.fs.GetAttr(t.killed, &gofuse.GetAttrIn{InHeader: h}, &out)
+		in.InHeader = h
+		return t.fs.GetAttr(t.killed, &in, &out)
 	})
 	if err != nil {
 		return cfs.Attr{}, false, err
@@ -164,12 +183,12 @@ func (t *thread) refresh(n *inode) (_ cfs.Attr, stored bool, _ error) {
 	return attrOf(&out.Attr), t.update(n, &out.Attr, out.Timeout(), sent), nil
 }
 
-// repeats reports whether a GETATTR whose reply was discarded is sent again. See Config.OnDiscard.
-func (t *thread) repeats(n *inode) bool {
-	if t.cfg.OnDiscard == nil {
+// repeats reports whether a GETATTR whose reply was discarded is sent again. hook is from Config.
+func (t *thread) repeats(n *inode, hook func()) bool {
+	if hook == nil {
 		return false
 	}
-	if t.cfg.OnDiscard(); n.resizing {
+	if hook(); n.resizing {
 		t.acquire(n.lock, shared)()
 	}
 	return true
@@ -183,11 +202,11 @@ func (t *thread) permit(n *inode, want uint32) error {
 		}
 	}
 	for {
-		a, stored, err := t.refresh(n)
+		a, stored, err := t.refresh(n, nil)
 		if err == nil {
 			err = t.checkAccess(n, want)
 		}
-		if err != syscall.EACCES || stored || !perm.Allowed(t.cred, &a, nil, want) || !t.repeats(n) {
+		if err != syscall.EACCES || stored || !perm.Allowed(t.cred, &a, nil, want) || !t.repeats(n, t.cfg.OnWrongRefusal) {
 			return err
 		}
 	}

@@ -27,10 +27,11 @@ type Config struct {
 	// Old selects the protocol of Linux 6.1, which lacks FUSE_EXPIRE_ONLY and
 	// FUSE_DIRECT_IO_ALLOW_MMAP.
 	Old bool
-	// OnDiscard, if set, is called when a reply to GETATTR is discarded although it has a new size,
-	// or grants an access that the old mode and owner refuse. Unlike Linux, the model then repeats
-	// the request.
-	OnDiscard func()
+	// OnMissedTruncation, if set, is called when a reply to GETATTR is discarded although it has
+	// another size, and a truncation is the cause. Unlike Linux, the model then repeats the request.
+	OnMissedTruncation func()
+	// OnWrongRefusal is the same for a reply that grants an access which the old mode refuses.
+	OnWrongRefusal func()
 	// Logger, if set, gets each request and notification at the debug level.
 	Logger *slog.Logger
 }

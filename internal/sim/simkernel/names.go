@@ -15,7 +15,7 @@ func (k *Kernel) Lookup(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name st
 	err := k.runIn(ctx, cred, dir, func(t *thread, dir *inode) error {
 		n, err := t.resolve(dir, name)
 		if err == nil {
-			a, err = t.stat(n, attrAll)
+			a, err = t.stat(n)
 		}
 		return err
 	})

@@ -15,6 +15,7 @@ const (
 	notifyInvalEntry = 3
 	notifyStore      = 4
 	expireOnly       = 1
+	storeBytes       = 24 // struct fuse_notify_store_out
 )
 
 // Notify implements fusehost.Kernel.
@@ -28,8 +29,11 @@ func (k *Kernel) Notify(code int32, body []byte) error {
 			t.invalidateInode(n, int64(u64(body[8:])), int64(u64(body[16:])))
 		case code == notifyInvalEntry:
 			return t.invalidateEntry(n, string(body[16:][:u32(body[8:])]), u32(body[12:]))
+		case code == notifyStore && len(body) == storeBytes: // The data is unreadable.
+			t.failStore(n, u64(body[8:]), uint64(u32(body[16:])))
+			return syscall.EFAULT
 		case code == notifyStore && u64(body[8:]) == 0:
-			t.store(n, body[24:][:u32(body[16:])])
+			t.store(n, body[storeBytes:][:u32(body[16:])])
 		default:
 			panic("simkernel: the notification is not modelled")
 		}
@@ -77,4 +81,13 @@ func (t *thread) store(n *inode, data []byte) {
 		}
 		copy(pg.data, data[at:])
 	}
+}
+
+// failStore is a STORE whose copy fails. The size has grown by then, and the first page exists.
+func (t *thread) failStore(n *inode, off, size uint64) {
+	t.trace("STORE without data", n.id, "size", off+size)
+	if off+size > n.attr.Size {
+		t.extend(n, off+size)
+	}
+	t.grabPage(n, pageStart(off))
 }

@@ -15,7 +15,7 @@ func (f *File) ReadAt(ctx context.Context, p []byte, off uint64) (n int, err err
 	err = f.run(ctx, func(t *thread) error {
 		if f.direct() {
 			n, err = f.readDirect(t, p, off)
-		} else if _, err = t.stat(f.inode, attrSize); err == nil {
+		} else if err = f.updateSize(t); err == nil {
 			n, err = f.readCached(t, p, off)
 		}
 		return err
@@ -23,8 +23,25 @@ func (f *File) ReadAt(ctx context.Context, p []byte, off uint64) (n int, err err
 	return n, err
 }
 
+// SeekEnd is lseek(2) to SEEK_END. It returns the cached size, even if a reply was discarded.
+func (f *File) SeekEnd(ctx context.Context) (off uint64, err error) {
+	err = f.run(ctx, func(t *thread) error {
+		err = f.updateSize(t)
+		off = f.inode.attr.Size
+		return err
+	})
+	return off, err
+}
+
+func (f *File) updateSize(t *thread) (err error) {
+	if !f.inode.has(attrSize) {
+		_, err = t.refreshSize(f.inode, f)
+	}
+	return err
+}
+
 // ReadMapped reads through a mapping, which uses the pages without a check of the attributes. It
-// stops at the cached size.
+// stops at the cached size. So do sendfile(2) and splice(2).
 func (f *File) ReadMapped(ctx context.Context, p []byte, off uint64) (n int, err error) {
 	err = f.run(ctx, func(t *thread) error {
 		n, err = f.readCached(t, p, off)
@@ -112,7 +129,7 @@ func (f *File) fill(t *thread, run []*page, start, sent uint64) {
 	clear(buf[got:])
 	if end := start + uint64(got); err == nil && got < len(buf) && end < n.attr.Size && n.version <= sent && !n.resizing {
 		t.supersede(n, 0)
-		n.attr.Size = end
+		n.attr.Size, n.truncated = end, n.version
 	}
 	for i, pg := range run {
 		if pg.locked, pg.err = false, err; err == nil {

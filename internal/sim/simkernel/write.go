@@ -20,6 +20,14 @@ func (f *File) WriteAt(ctx context.Context, p []byte, off uint64) (n int, err er
 	return n, err
 }
 
+// Offset returns the offset at which the kernel ended the last write. After an append, it is the
+// result of lseek(2) to SEEK_CUR.
+func (f *File) Offset() uint64 {
+	f.k.mu.Lock()
+	defer f.k.mu.Unlock()
+	return f.writeEnd
+}
+
 func (f *File) write(t *thread, p []byte, off uint64) (done int, err error) {
 	n, step := f.inode, f.writeDirect
 	defer t.lock(n)()
@@ -42,7 +50,7 @@ func (f *File) write(t *thread, p []byte, off uint64) (done int, err error) {
 		}
 	}
 	t.extend(n, end)
-	n.resizing = false
+	n.resizing, f.writeEnd = false, end
 	return done, err
 }
 
