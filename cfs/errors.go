@@ -80,6 +80,12 @@ const (
 	TooManyLocks
 	// QuotaExceeded is a volume that has no room: EDQUOT.
 	QuotaExceeded
+	// Absent is a command that was not executed, because its session must first be admitted after an
+	// absence: send it again then.
+	Absent
+	// Superseded is a buffered change that conflicts with one that another client made during the
+	// session's absence.
+	Superseded
 
 	kindEnd
 )
@@ -138,6 +144,8 @@ var kinds = [kindEnd]kindInfo{
 	TooManyLocks: {"too_many_locks", "too many locks", syscall.ENOLCK},
 
 	QuotaExceeded: {"quota_exceeded", "disk quota exceeded", syscall.EDQUOT},
+	Absent:        {"absent", "session is not admitted after its absence", syscall.EIO},
+	Superseded:    {"superseded", "changed by another client while this one was cut off", syscall.EIO},
 }
 
 // Valid reports that k is a kind of this version.

@@ -47,9 +47,12 @@ const (
 	// LevelCheckpoints adds a delete feed that grows with the cluster and that the leader trims, the
 	// positions at which the restriper resumes, and queued renames that never lower a ctime.
 	LevelCheckpoints
+	// LevelReplay adds absences, after which a client replays its buffered changes, claims on
+	// directory entries, and the record of which sessions have changed a directory.
+	LevelReplay
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelCheckpoints
+	MaxLevel = LevelReplay
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.

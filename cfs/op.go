@@ -26,6 +26,7 @@ const (
 	// Conflict if the name does not resolve to Ino or the directory has an attribute named "user.*".
 	OpRmdir
 	// OpRename moves a name {Dir, Name, NewDir, NewName, Flags: RENAME_*, Hold and Ino: of the replaced inode}.
+	// With Lease, Attr.Ino is the moved inode.
 	OpRename
 	// OpSetAttr changes attributes {Ino, Mask, Attr}.
 	OpSetAttr
@@ -47,6 +48,7 @@ const (
 	// OpReap deletes up to MaxCommandExtents rows of what is queued for deletion.
 	OpReap
 	// OpOpenSession makes a session {Name: what its owner calls itself}: Result.Session.
+	// With Hold, from LevelReplay on, it also takes the step ReplayEnable.
 	OpOpenSession
 	// OpExpireSession ends a session {Sess}: its holds go, its stripe ids fall below the floor.
 	OpExpireSession
@@ -67,6 +69,7 @@ const (
 	// OpSetJob records the job of a device {Job}. Where only DoneBytes and TotalBytes differ the map's version stays.
 	OpSetJob
 	// OpSurrender gives up this session's exclusive lease of an inode {Ino}; without one it does nothing.
+	// With Exclusive, it is Superseded if another session has changed the content during an absence.
 	OpSurrender
 	// OpLock sets a lock of this session, or removes one {Ino, Lock}. Another's in the way is Locked.
 	// With Exclusive, from LevelGateways on, it takes the lock over from an earlier session of the same
@@ -99,6 +102,8 @@ const (
 	// OpAcquire gives the session the exclusive lease of a directory that is there {Ino, Exclusive: the leader has made sure
 	// that nobody else uses it}; else it does nothing. Result.Attr.Owner says who has it.
 	// With Hold, it asks for a time slice of a directory that other sessions change too.
+	// From LevelReplay on, Result.Session is another session that has changed the entries within
+	// ContestTime, or 0.
 	OpAcquire
 	// OpSetLevel raises the cluster's feature level {Level}. A lower level is Invalid.
 	OpSetLevel
@@ -177,6 +182,8 @@ const (
 	// OpCheckpoint trims the delete feed, and records the progress of background scans {Value: four
 	// little-endian 64-bit numbers; see fsm.Checkpoint}.
 	OpCheckpoint
+	// OpReplay changes the replay state of a session {Sess, Flags: a ReplayStep, and its fields}.
+	OpReplay
 	opKindEnd
 )
 
@@ -184,6 +191,9 @@ const (
 	// WriteRanged, in the Flags of OpWrite, marks data that was buffered under range leases. It recalls no other
 	// range lease, and never lowers the mtime.
 	WriteRanged uint32 = 1
+	// WriteAwaited, in the Flags of OpWrite, marks data whose write has not returned yet. It is not
+	// older than any other client's change, so an absence cannot supersede it.
+	WriteAwaited uint32 = 2
 	// MaxRangedFiles bounds the files on which a session holds range leases.
 	MaxRangedFiles = 256
 )
@@ -256,6 +266,9 @@ type Op struct {
 	// CheckQuota makes OpWrite fail if it adds bytes beyond a quota, and OpCreate if no bytes are left.
 	// It must not be set for a change that the application has already seen succeed.
 	CheckQuota bool
+	// Claim marks an OpCreate, OpLink or OpRename whose caller relies on the new name having been
+	// free, as for a lock file (LevelReplay).
+	Claim bool
 
 	// Of the operations that the leader proposes (OpKind.OfLeader).
 	Sess       SessionID
@@ -296,8 +309,10 @@ type Command struct {
 	LowWater uint64
 	// Floor: all stripes of this session with a counter below it are committed or abandoned.
 	Floor uint64
-	Cred  Cred
-	Ops   []Op
+	// Absence identifies the absence after which the session was admitted, until its replay has ended.
+	Absence uint64
+	Cred    Cred
+	Ops     []Op
 }
 
 // Result is the outcome of one operation: the inode that it made or changed,
@@ -312,7 +327,7 @@ type Result struct {
 	// DirWas is Dir's generation before the change, where the change was to one
 	// directory: who knew all its names then knows them now.
 	DirWas uint64
-	// Session is the one that OpOpenSession made.
+	// Session is the one that OpOpenSession made; see also OpAcquire.
 	Session SessionID
 }
 

@@ -113,6 +113,7 @@ var opRules = [opKindEnd]opRule{
 	OpSetOwnerQuota:  {"set_owner_quota", ByLeader, LevelTenants, RecallsNothing},
 
 	OpCheckpoint: {"checkpoint", ByLeader, LevelCheckpoints, RecallsNothing},
+	OpReplay:     {"replay", ByLeader, LevelReplay, RecallsNothing},
 }
 
 func (k OpKind) rule() opRule {

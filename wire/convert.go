@@ -168,7 +168,7 @@ func some(b []byte) []byte {
 // CommandToPB is the command as a message.
 func CommandToPB(c *cfs.Command) *wirepb.Command {
 	return &wirepb.Command{
-		Session: uint64(c.Session), Seq: c.Seq, LowWater: c.LowWater, Floor: c.Floor,
+		Session: uint64(c.Session), Seq: c.Seq, LowWater: c.LowWater, Floor: c.Floor, Absence: c.Absence,
 		Uid: c.Cred.UID, Gid: c.Cred.GID, Groups: c.Cred.Groups, Enforce: c.Cred.Enforce,
 		Ops: list(c.Ops, opToPB),
 	}
@@ -192,7 +192,7 @@ func CommandFromPB(m *wirepb.Command) (*cfs.Command, error) {
 		return nil, r.err
 	}
 	c := &cfs.Command{
-		Session: cfs.SessionID(m.GetSession()), Seq: m.GetSeq(), LowWater: m.GetLowWater(), Floor: m.GetFloor(),
+		Session: cfs.SessionID(m.GetSession()), Seq: m.GetSeq(), LowWater: m.GetLowWater(), Floor: m.GetFloor(), Absence: m.GetAbsence(),
 		Cred: credFromPB(m.GetUid(), m.GetGid(), m.GetGroups(), m.GetEnforce()),
 		Ops:  list(m.GetOps(), r.operation),
 	}
@@ -219,7 +219,7 @@ func opToPB(o cfs.Op) *wirepb.Op {
 		Groups: list(o.Groups, groupToPB), MapVersion: o.MapVersion,
 		Lease: o.Lease, AtNs: o.AtNS, Holds: list(o.Holds, func(s cfs.SessionID) uint64 { return uint64(s) }), Lock: lockToPB(o.Lock),
 		Index: o.Index, Ca: caToPB(&o.CA), Token: TokenToPB(&o.Token), Enrolled: enrolledToPB(o.Enrolled), Level: uint32(o.Level),
-		Settings: settingsToPB(o.Settings), Quota: quotaToPB(o.Quota), CheckQuota: o.CheckQuota,
+		Settings: settingsToPB(o.Settings), Quota: quotaToPB(o.Quota), CheckQuota: o.CheckQuota, Claim: o.Claim,
 	}
 	m.Name, m.NewName = nameToPB(o.Name), nameToPB(o.NewName)
 	if o.Node != (cfs.Node{}) {
@@ -254,7 +254,7 @@ func (r *refusal) operation(m *wirepb.Op) cfs.Op {
 		Groups: list(m.GetGroups(), r.group), MapVersion: m.GetMapVersion(),
 		Lease: m.GetLease(), AtNS: m.GetAtNs(), Holds: list(m.GetHolds(), func(s uint64) cfs.SessionID { return cfs.SessionID(s) }), Lock: r.lock(m.GetLock()),
 		Index: m.GetIndex(), CA: r.ca(m.GetCa()), Token: r.token(m.GetToken()), Enrolled: r.enrolled(m.GetEnrolled()), Level: cfs.Level(m.GetLevel()),
-		Settings: r.settings(m.GetSettings()), Quota: quotaFromPB(m.GetQuota()), CheckQuota: m.GetCheckQuota(),
+		Settings: r.settings(m.GetSettings()), Quota: quotaFromPB(m.GetQuota()), CheckQuota: m.GetCheckQuota(), Claim: m.GetClaim(),
 	}
 	o.Kind = cfs.OpKind(r.narrow8("operation kind", m.GetKind()))
 	r.check(o.Kind.Valid(), "operation kind %d is unknown: "+upgradeHint, o.Kind)

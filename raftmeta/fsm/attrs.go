@@ -55,6 +55,12 @@ func (t *tx) setAttr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	default:
 		n.CtimeNS = t.Now
 	}
+	if op.Mask&(cfs.SetMode|cfs.SetUID|cfs.SetGID) != 0 {
+		t.absences.noteChange(n, schema.Perms)
+	}
+	if op.Mask&(cfs.SetAtime|cfs.SetAtimeNow|cfs.SetMtime|cfs.SetMtimeNow) != 0 {
+		t.absences.noteChange(n, schema.Times)
+	}
 	t.putInode(n)
 	res.Attr = n.Attr
 	return cfs.KindOK
@@ -111,7 +117,9 @@ func (t *tx) setSize(n *schema.Inode, size uint64) cfs.Kind {
 		}
 		t.outbox.publishEdit(n, size, nil)
 	}
-	t.wrote(n)
+	if t.wrote(n); size <= n.Size {
+		t.absences.noteChange(n, schema.Shape)
+	}
 	n.Size = size
 	n.MtimeNS = t.Now
 	return cfs.KindOK
@@ -146,6 +154,7 @@ func (t *tx) setXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return k
 	}
 	t.versions.changedXattr(n, op.Name)
+	t.absences.noteChange(n, schema.Perms)
 	t.touch(n)
 	res.Attr = n.Attr
 	return cfs.KindOK
@@ -208,6 +217,7 @@ func (t *tx) removeXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	t.del(key)
 	n.Flags &^= schema.ACLFlag(op.Name)
 	t.versions.changedXattr(n, op.Name)
+	t.absences.noteChange(n, schema.Perms)
 	t.touch(n)
 	res.Attr = n.Attr
 	return cfs.KindOK

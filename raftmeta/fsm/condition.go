@@ -21,7 +21,7 @@ func (t *tx) transition(x repl.Transition) {
 	if x.Set.Has(repl.Discarding) {
 		t.outbox.resetStream(cmp.Or(t.outboxState().Stream+t.Index, 1))
 	}
-	t.SetFlag(schema.ReadOnly, t.replicationConfig().ReadOnly || now.Has(repl.Rewound))
+	t.absences.setReadOnly(t.replicationConfig().ReadOnly || now.Has(repl.Rewound))
 	t.forgetFeatures()
 	t.ChangeMap()
 }

@@ -15,17 +15,33 @@ const (
 	indexBatch = 1024
 )
 
-// setEntry makes a name resolve to n.
-func (t *tx) setEntry(dir cfs.Ino, name string, n *schema.Inode) {
+// setEntry makes a free name resolve to n. The caller stores dir, as after the next two functions.
+func (t *tx) setEntry(dir *schema.Inode, name string, n *schema.Inode, claim bool) {
+	t.replaceEntry(dir, name, nil, n, claim)
+}
+
+// replaceEntry makes a name resolve to n. old is what entry has returned for it, or nil.
+func (t *tx) replaceEntry(dir *schema.Inode, name string, old, n *schema.Inode, claim bool) {
 	d := schema.Dirent{Ino: n.Ino, Mode: n.Mode & cfs.ModeType}
 	if t.features().snapshot != 0 {
 		d.Added = t.Index
 	}
-	t.writeEntry(dir, name, t.Encode().Dirent(d))
+	if claim && t.features().replay {
+		d.Claimant = t.sess
+	}
+	var claimant cfs.SessionID
+	if old != nil {
+		claimant = old.Claimant
+	}
+	t.absences.noteEntry(dir, name, claimant)
+	t.writeEntry(dir.Ino, name, t.Encode().Dirent(d))
 }
 
-// deleteEntry removes a name from a directory.
-func (t *tx) deleteEntry(dir cfs.Ino, name string) { t.writeEntry(dir, name, nil) }
+// deleteEntry removes a name, which has the given claimant.
+func (t *tx) deleteEntry(dir *schema.Inode, name string, claimant cfs.SessionID) {
+	t.absences.noteEntry(dir, name, claimant)
+	t.writeEntry(dir.Ino, name, nil)
+}
 
 func (t *tx) writeEntry(dir cfs.Ino, name string, val []byte) {
 	if t.features().snapshot != 0 {

@@ -20,6 +20,7 @@
 //	stripeTable      reference counts, parking for backups, the delete feed
 //	journalWriter    the change journal
 //	lockTable        advisory locks
+//	absenceTable     sessions that are cut off, and what others change meanwhile
 //	querier, view    queries and lookups, which cannot write
 //	internal/check   the consistency check
 //	internal/config  members, nodes, devices, groups, settings, credentials
@@ -45,6 +46,12 @@
 // A session's floor is the lowest stripe ID that it may still commit, and is infinite once the
 // session has ended. A stripe that is unreferenced and below the floor moves to the delete feed,
 // which devices follow. If a backup may name it, it is parked until that backup is dropped.
+//
+// # Absences
+//
+// While any session is absent, an inode that it may know records who last changed each of its
+// aspects (absence.go). When the session replays, each buffered operation is compared with those
+// records, and with the entries that it expects (late.go).
 //
 // # Journal
 //

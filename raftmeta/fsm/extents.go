@@ -125,6 +125,8 @@ func (t *tx) write(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	for i := range op.Extents {
 		if x := &op.Extents[i]; x.Kind != cfs.ExtentHole {
 			size = max(size, x.End())
+		} else {
+			t.absences.noteChange(n, schema.Shape)
 		}
 	}
 	if k := t.mayGrow(n, op); k != cfs.KindOK {

@@ -11,6 +11,8 @@ type features struct {
 	loaded     bool
 	volumes    bool   // the level is cfs.LevelVolumes or above
 	sharing    bool   // the level is cfs.LevelSharing or above
+	replay     bool   // the level is cfs.LevelReplay or above
+	watermark  uint64 // see schema.Watermark
 	quotas     bool   // a volume has a quota
 	owners     bool   // a volume counts usage by owner
 	tenants    bool   // the level is cfs.LevelTenants or above
@@ -43,6 +45,9 @@ func (vw *view) features() *features {
 	}
 	if f.tenants = level >= cfs.LevelTenants; f.tenants {
 		f.owners = vw.Counter(schema.OwnerVolumes) != 0
+	}
+	if f.replay = level >= cfs.LevelReplay; f.replay {
+		f.watermark = vw.Counter(schema.Watermark)
 	}
 	if f.registers = f.replicated && level >= cfs.LevelReplication; f.registers {
 		f.paired, f.readOnly, f.lostFrom = vw.Counter(schema.Pairing) != 0, vw.Counter(schema.ReadOnly) != 0, vw.Counter(schema.LostFrom)

@@ -102,7 +102,7 @@ func (m *Machine) Apply(kv KV, index uint64, stampNS int64, cmd *cfs.Command) (*
 		t.forgetFeatures()
 		reply.Results = nil
 	}
-	if sess != nil {
+	if sess != nil && reply.Kind != cfs.Absent {
 		t.settle(cmd, sess, reply)
 		if m.DropReplies {
 			t.del(schema.ReplyKey(cmd.Session, cmd.Seq))
@@ -150,12 +150,17 @@ func (t *tx) admit(cmd *cfs.Command) (*schema.Session, *cfs.Reply) {
 	case cmd.Seq-sess.LowWaterAfter(cmd) >= MaxOutstanding:
 		return nil, refuse(cfs.Overloaded)
 	}
-	if cmd.Seq > sess.Highest {
-		return sess, nil
+	if cmd.Seq <= sess.Highest {
+		if r, ok := txn.Load(&t.View, schema.ReplyKey(cmd.Session, cmd.Seq), schema.DecodeReply); ok {
+			return sess, r
+		}
 	}
-	if r, ok := txn.Load(&t.View, schema.ReplyKey(cmd.Session, cmd.Seq), schema.DecodeReply); ok {
-		return sess, r
+	// The leader recalls more for a command that names its absence.
+	r := t.absence(cmd.Session)
+	if r.Absence != 0 && (!r.Admitted || cmd.Absence != r.Absence) {
+		return nil, refuse(cfs.Absent)
 	}
+	t.since = r.Since
 	return sess, nil
 }
 
@@ -192,9 +197,14 @@ func (t *tx) run(cmd *cfs.Command, reply *cfs.Reply) (cfs.Kind, uint16) {
 			t.Now = cmd.Ops[i].AtNS
 		}
 		op, k := &cmd.Ops[i], cfs.KindOK
-		if t.scope != nil {
+		if t.scope != nil || t.since != 0 {
 			op = new(*op)
+		}
+		if t.scope != nil {
 			k = t.scope.ConfineOp(op, t.sess)
+		}
+		if k == cfs.KindOK && t.since != 0 {
+			k = lateCheck{t.absences}.check(op)
 		}
 		if k == cfs.KindOK {
 			k = t.op(op, &reply.Results[i])
@@ -258,6 +268,7 @@ var handlers = [256]func(t *tx, op *cfs.Op, res *cfs.Result) cfs.Kind{
 	cfs.OpSetRangeHolder: (*tx).setRangeHolder,
 	cfs.OpSetOwnerQuota:  func(t *tx, op *cfs.Op, _ *cfs.Result) cfs.Kind { return t.owners.setQuota(op) },
 	cfs.OpCheckpoint:     (*tx).checkpoint,
+	cfs.OpReplay:         (*tx).replayStep,
 }
 
 func (t *tx) op(op *cfs.Op, res *cfs.Result) cfs.Kind {
@@ -297,6 +308,9 @@ func (t *tx) openSession(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		s.Key, s.Grant = op.Enrolled.Key, op.Enrolled.Grant
 	}
 	t.set(schema.SessionKey(id), schema.EncodeSession(s))
+	if op.Hold && t.features().replay {
+		t.absences.put(id, Replay{})
+	}
 	res.Session = id
 	return cfs.KindOK
 }

@@ -110,12 +110,17 @@ func (mg *merger) mergeInto(n *schema.Inode) cfs.Kind {
 		if k := mg.mergeContent(n, op, s.Content); k != cfs.KindOK {
 			return k
 		}
+		mg.absences.noteChange(n, schema.Data, schema.Shape)
 	}
 	if s.Permissions != nil {
 		mg.mergePermissions(n, s.Permissions, s.Force)
 	}
+	if s.Permissions != nil || len(s.Xattrs) > 0 {
+		mg.absences.noteChange(n, schema.Perms)
+	}
 	if s.Times != nil && (n.IsNew() || s.Force || repl.Compare(s.Times.Version, n.Versions.Times) > 0) {
 		n.Versions.Times, n.MtimeNS = s.Times.Version, s.Times.MtimeNS
+		mg.absences.noteChange(n, schema.Times)
 	}
 	if (s.Content != nil || s.Permissions != nil) && n.IsRegular() && mg.privileged(n) && !mg.permissions(n).Covers(n.Versions.Content) {
 		return cfs.Conflict

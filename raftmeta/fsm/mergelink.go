@@ -39,7 +39,7 @@ func (mg *merger) mergeLink(n *schema.Inode) cfs.Kind {
 	if n.IsDir() {
 		n.Parent, to.Nlink = to.Ino, to.Nlink+1
 	}
-	mg.setEntry(l.Dir, l.Name, n)
+	mg.setEntry(to, l.Name, n, false)
 	mg.storeLink(n, cfs.Link{Dir: l.Dir, Name: l.Name, ID: l.ID, Version: l.Version})
 	mg.touch(to)
 	return cfs.KindOK
@@ -56,7 +56,8 @@ func (mg *merger) detach(n *schema.Inode) (*schema.Inode, cfs.Kind) {
 	if k != cfs.KindOK {
 		return nil, k
 	}
-	if mg.deleteEntry(op.Dir, op.Name); n.IsDir() {
+	entry, _ := txn.Load(&mg.View, schema.DirentKey(op.Dir, op.Name), schema.DecodeDirent)
+	if mg.deleteEntry(from, op.Name, entry.Claimant); n.IsDir() {
 		from.Nlink--
 	}
 	mg.touch(from)

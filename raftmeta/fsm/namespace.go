@@ -47,6 +47,7 @@ func (vw *view) entry(dir cfs.Ino, name string) (*schema.Inode, cfs.Kind) {
 		vw.Corrupt(schema.InodeKey(d.Ino))
 		return nil, cfs.Corrupt
 	}
+	n.Claimant = d.Claimant
 	return n, cfs.KindOK
 }
 
@@ -84,7 +85,7 @@ func (t *tx) create(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if k != cfs.KindOK {
 		return k
 	}
-	t.setEntry(op.Dir, op.Name, n)
+	t.setEntry(dir, op.Name, n, op.Claim)
 	t.addLink(n, op.Dir, op.Name)
 	t.touch(n)
 	t.changedDir(dir, res)
@@ -148,7 +149,7 @@ func (t *tx) newInode(op *cfs.Op, dir *schema.Inode) (*schema.Inode, cfs.Kind) {
 			n.MtimeNS = op.Attr.MtimeNS
 		}
 	}
-	if op.Lease && (n.IsDir() || n.IsRegular()) {
+	if op.Lease && (n.IsDir() || n.IsRegular()) && (t.since == 0 || op.Ino != 0) {
 		n.Owner = t.sess
 	}
 	counter := t.Counter(schema.NextIno)
@@ -224,7 +225,7 @@ func (t *tx) link(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		t.dropHolds(n.Ino)
 	}
 	n.Nlink++
-	t.setEntry(op.Dir, op.Name, n)
+	t.setEntry(dir, op.Name, n, op.Claim)
 	t.addLink(n, op.Dir, op.Name)
 	t.touch(n)
 	t.changedDir(dir, res)
@@ -250,7 +251,7 @@ func (t *tx) unlink(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if n.IsDir() {
 		return cfs.IsDir
 	}
-	t.deleteEntry(op.Dir, op.Name)
+	t.deleteEntry(dir, op.Name, n.Claimant)
 	t.buryLink(n, op.Dir, op.Name)
 	t.changedDir(dir, res)
 	t.dropLink(n, op)
@@ -322,7 +323,7 @@ func (t *tx) rmdir(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	case op.Exclusive && t.Level() >= cfs.LevelObjects && (n.Ino != op.Ino || t.AnyKey(schema.XattrKey(n.Ino, "user."))):
 		return cfs.Conflict
 	}
-	t.deleteEntry(op.Dir, op.Name)
+	t.deleteEntry(dir, op.Name, n.Claimant)
 	t.buryLink(n, op.Dir, op.Name)
 	dir.Nlink--
 	t.changedDir(dir, res)
@@ -460,8 +461,8 @@ func (t *tx) replace(op *cfs.Op, mv move) cfs.Kind {
 		mv.to.Nlink++
 		mv.src.Parent = mv.to.Ino
 	}
-	t.deleteEntry(op.Dir, op.Name)
-	t.setEntry(op.NewDir, op.NewName, mv.src)
+	t.deleteEntry(mv.from, op.Name, mv.src.Claimant)
+	t.replaceEntry(mv.to, op.NewName, mv.dst, mv.src, op.Claim)
 	t.moveLink(mv.src, op.Dir, op.Name, op.NewDir, op.NewName)
 	t.moved(mv.src, mv.from.Volume, mv.to)
 	if op.AtNS > 0 && t.Level() >= cfs.LevelCheckpoints {
@@ -500,8 +501,8 @@ func (t *tx) exchange(op *cfs.Op, mv move) cfs.Kind {
 		into.Nlink++
 		out.Nlink--
 	}
-	t.setEntry(op.Dir, op.Name, mv.dst)
-	t.setEntry(op.NewDir, op.NewName, mv.src)
+	t.replaceEntry(mv.from, op.Name, mv.src, mv.dst, false)
+	t.replaceEntry(mv.to, op.NewName, mv.dst, mv.src, false)
 	t.moveLink(mv.src, op.Dir, op.Name, op.NewDir, op.NewName)
 	t.moveLink(mv.dst, op.NewDir, op.NewName, op.Dir, op.Name)
 	t.moved(mv.src, mv.from.Volume, mv.to)

@@ -5,9 +5,9 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
-// Owner is the session that has the exclusive lease of an inode with these attributes;
-// 0 for nobody. A session that is gone owns nothing: its id is never given again, so its
-// rows need no visit when it ends.
+// Owner returns the session whose exclusive lease on an inode binds the others, or 0. The leases of
+// an absent session do not. Nor do those of one that has ended: its ID is never reused, so its
+// inodes need no update.
 func Owner(r Reader, a *cfs.Attr) (cfs.SessionID, error) {
 	t := inspect(r)
 	return t.owner(a), t.Err()
@@ -45,6 +45,15 @@ func Behind(r Reader, dir cfs.Ino, name string) (cfs.Attr, error) {
 }
 
 func (vw *view) owner(a *cfs.Attr) cfs.SessionID {
+	if id := vw.leaseHolder(a); vw.absence(id).Absence == 0 {
+		return id
+	}
+	return 0
+}
+
+// leaseHolder is like owner, but includes an absent session. That keeps its lease on a directory,
+// so that the entries which others change there are recorded for it.
+func (vw *view) leaseHolder(a *cfs.Attr) cfs.SessionID {
 	if a.Owner == 0 {
 		return 0
 	}
@@ -96,11 +105,14 @@ func (t *tx) acquire(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if !ok {
 		return cfs.KindOK
 	}
-	if op.Exclusive && n.IsDir() && n.Nlink > 0 && t.owner(&n.Attr) == 0 {
+	if op.Exclusive && n.IsDir() && n.Nlink > 0 && t.leaseHolder(&n.Attr) == 0 && t.since == 0 {
 		n.Owner = t.sess
 		t.putInode(n)
 	}
-	res.Attr = n.Attr
+	res.Attr, res.Session = n.Attr, t.absences.rival(n)
+	if !op.Exclusive && t.features().replay {
+		res.Attr.Owner = 0 // Others may have ignored the session's lease during an absence.
+	}
 	return cfs.KindOK
 }
 

@@ -39,7 +39,7 @@ func (t *tx) setReplication(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 		t.RaiseCounter(schema.HybridClock, c.Clock)
 	}
 	t.transition(c.Transition)
-	t.SetFlag(schema.ReadOnly, c.ReadOnly || t.condition().Has(repl.Rewound))
+	t.absences.setReadOnly(c.ReadOnly || t.condition().Has(repl.Rewound))
 	c.Join, c.Clock, c.Transition = nil, 0, repl.Transition{}
 	t.PutMessage(schema.PairingKey(schema.PairingConfig), &c)
 	t.forgetFeatures()

@@ -64,6 +64,7 @@ func (vw *view) mayXattr(n *schema.Inode, name string, want uint32) cfs.Kind {
 // unprivileged, its set-ID bits and capabilities.
 func (t *tx) wrote(n *schema.Inode) {
 	t.dropDigest(n)
+	t.absences.noteChange(n, schema.Data)
 	t.versions.advanceContent(n)
 	if t.enforced() {
 		t.killPriv(n)

@@ -44,5 +44,5 @@ func MayLeaseRange(r Reader, id cfs.SessionID, i cfs.Ino) (a cfs.Attr, ok bool, 
 		return a, false, t.Err()
 	}
 	_, capability := t.Get(schema.XattrKey(i, perm.CapabilityXattr))
-	return n.Attr, n.IsRegular() && !capability && !perm.HasSetID(n.Mode) && t.owner(&n.Attr) == 0, t.Err()
+	return n.Attr, n.IsRegular() && !capability && !perm.HasSetID(n.Mode) && t.owner(&n.Attr) == 0 && t.absence(id).Absence == 0, t.Err()
 }

@@ -28,6 +28,9 @@ func (t *command) reapable() int { return max(0, maxReaped-t.reaped) }
 func (t *tx) destroy(n *schema.Inode) {
 	t.images.dying.ino, t.images.dying.cover = n.Ino, n.Cover()
 	t.images.preserveInode(n)
+	if n.IsDir() {
+		t.absences.touch(n, "")
+	}
 	if n.IsVolumeRoot {
 		v := t.volume(n.Volume)
 		t.retireVolume(&v, schema.VolumeRemoved)
@@ -138,7 +141,7 @@ func (t *tx) reap() cfs.Kind {
 		}
 		id := cfs.SessionID(binary.BigEndian.Uint64(k[1:]))
 		if sess, open := txn.Load(&t.View, schema.SessionKey(id), schema.DecodeSession); open {
-			if !t.stripes.freeBelow(id, sess.Floor) {
+			if !t.stripes.freeBelow(id, sess.Floor) || !t.absences.clearTouched(id) {
 				return cfs.KindOK
 			}
 		} else if !t.clearSession(id) {
@@ -230,6 +233,7 @@ func (t *tx) expireSession(id cfs.SessionID) cfs.Kind {
 	if _, ok := t.Get(schema.SuspensionKey(id)); ok {
 		t.del(schema.SuspensionKey(id))
 	}
+	t.absences.remove(id)
 	for _, i := range t.rangedFiles(id) {
 		t.del(schema.RangeHolderKey(id, i))
 	}
@@ -252,6 +256,11 @@ func (t *tx) clearSession(id cfs.SessionID) bool {
 	if t.reaped += len(replies); !all {
 		return false
 	}
+	return t.releaseHolds(id) && t.absences.clearTouched(id) && t.stripes.freeBelow(id, ^uint64(0))
+}
+
+// releaseHolds ends as many of a session's holds as a command may, and reports whether that is all.
+func (t *tx) releaseHolds(id cfs.SessionID) bool {
 	held, all := t.FirstKeys(schema.HeldByKey(id, 0), schema.HeldByKey(id+1, 0), t.reapable())
 	for _, k := range held {
 		if t.reapable() == 0 {
@@ -260,5 +269,5 @@ func (t *tx) clearSession(id cfs.SessionID) bool {
 		t.reaped++
 		t.release(schema.InoAt(k, 9), id)
 	}
-	return all && t.stripes.freeBelow(id, ^uint64(0))
+	return all
 }

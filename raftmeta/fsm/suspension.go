@@ -28,8 +28,22 @@ func (t *tx) suspendSession(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 		t.del(schema.SuspensionKey(op.Sess))
 	case valid:
 		t.set(schema.SuspensionKey(op.Sess), op.Value)
+		t.absences.begin(op.Sess)
 	default:
 		return cfs.Invalid
+	}
+	return cfs.KindOK
+}
+
+func (t *tx) replayStep(op *cfs.Op, _ *cfs.Result) cfs.Kind {
+	if _, open := t.Get(schema.SessionKey(op.Sess)); !open {
+		return cfs.NoSession
+	}
+	if cfs.ReplayStep(op.Flags) != cfs.ReplayRelease {
+		return t.absences.apply(op)
+	}
+	if _, suspended := t.Get(schema.SuspensionKey(op.Sess)); suspended {
+		t.releaseHolds(op.Sess)
 	}
 	return cfs.KindOK
 }

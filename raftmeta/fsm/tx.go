@@ -33,7 +33,8 @@ type command struct {
 	txn.Writer
 	stamp  int64 // the leader's time; Now differs from it during a write-back
 	sess   cfs.SessionID
-	reaped int // rows that count against maxReaped
+	since  uint64 // schema.Replay.Since of that session
+	reaped int    // rows that count against maxReaped
 }
 
 // tx executes operations on the namespace. Each part owns some tables, and never calls tx.
@@ -46,6 +47,7 @@ type tx struct {
 	outbox   outboxWriter
 	versions registerWriter
 	owners   ownerTable
+	absences absenceTable
 	scope    *Scope // nil unless the session is confined
 
 	replaced int // extent rows that count against MaxReplaced
@@ -61,6 +63,7 @@ func (t *tx) begin(r Reader, index uint64) *tx {
 		journal:  journalWriter{command: c},
 		locks:    lockTable{c},
 		owners:   ownerTable{c},
+		absences: absenceTable{c},
 		stripes:  stripeTable{command: c},
 		images:   imageWriter{command: c, stripes: &t.stripes},
 		outbox:   outboxWriter{command: c, stripes: &t.stripes},

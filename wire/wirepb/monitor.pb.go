@@ -252,8 +252,9 @@ type Event struct {
 	TimeNs        int64                  `protobuf:"fixed64,2,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`
 	Kind          string                 `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
 	Text          string                 `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
-	Caller        string                 `protobuf:"bytes,5,opt,name=caller,proto3" json:"caller,omitempty"` // of a command
-	Dir           uint64                 `protobuf:"fixed64,6,opt,name=dir,proto3" json:"dir,omitempty"`     // the directory that a command applies to
+	Caller        string                 `protobuf:"bytes,5,opt,name=caller,proto3" json:"caller,omitempty"`   // of a command
+	Dir           uint64                 `protobuf:"fixed64,6,opt,name=dir,proto3" json:"dir,omitempty"`       // the directory that a command applies to
+	Summary       string                 `protobuf:"bytes,7,opt,name=summary,proto3" json:"summary,omitempty"` // set if text names files: the same without them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -328,6 +329,13 @@ func (x *Event) GetDir() uint64 {
 		return x.Dir
 	}
 	return 0
+}
+
+func (x *Event) GetSummary() string {
+	if x != nil {
+		return x.Summary
+	}
+	return ""
 }
 
 // Roster lists the parts that have run and have not stopped cleanly.
@@ -749,14 +757,15 @@ const file_wire_wirepb_monitor_proto_rawDesc = "" +
 	"\n" +
 	"FilesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x86\x01\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xa0\x01\n" +
 	"\x05Event\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x17\n" +
 	"\atime_ns\x18\x02 \x01(\x10R\x06timeNs\x12\x12\n" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04text\x18\x04 \x01(\tR\x04text\x12\x16\n" +
 	"\x06caller\x18\x05 \x01(\tR\x06caller\x12\x10\n" +
-	"\x03dir\x18\x06 \x01(\x06R\x03dir\"M\n" +
+	"\x03dir\x18\x06 \x01(\x06R\x03dir\x12\x18\n" +
+	"\asummary\x18\a \x01(\tR\asummary\"M\n" +
 	"\x06Roster\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12)\n" +
 	"\x05parts\x18\x02 \x03(\v2\x13.claudefs.wire.PartR\x05parts\"O\n" +

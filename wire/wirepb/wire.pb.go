@@ -840,6 +840,7 @@ type Op struct {
 	Settings      *Settings              `protobuf:"bytes,32,opt,name=settings,proto3" json:"settings,omitempty"`
 	Quota         *Quota                 `protobuf:"bytes,33,opt,name=quota,proto3" json:"quota,omitempty"`
 	CheckQuota    bool                   `protobuf:"varint,34,opt,name=check_quota,json=checkQuota,proto3" json:"check_quota,omitempty"`
+	Claim         bool                   `protobuf:"varint,35,opt,name=claim,proto3" json:"claim,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1112,6 +1113,13 @@ func (x *Op) GetCheckQuota() bool {
 	return false
 }
 
+func (x *Op) GetClaim() bool {
+	if x != nil {
+		return x.Claim
+	}
+	return false
+}
+
 type Command struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -1123,6 +1131,7 @@ type Command struct {
 	Groups        []uint32               `protobuf:"varint,7,rep,packed,name=groups,proto3" json:"groups,omitempty"`
 	Enforce       bool                   `protobuf:"varint,8,opt,name=enforce,proto3" json:"enforce,omitempty"`
 	Ops           []*Op                  `protobuf:"bytes,9,rep,name=ops,proto3" json:"ops,omitempty"`
+	Absence       uint64                 `protobuf:"varint,10,opt,name=absence,proto3" json:"absence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1218,6 +1227,13 @@ func (x *Command) GetOps() []*Op {
 		return x.Ops
 	}
 	return nil
+}
+
+func (x *Command) GetAbsence() uint64 {
+	if x != nil {
+		return x.Absence
+	}
+	return 0
 }
 
 type Result struct {
@@ -6279,6 +6295,9 @@ type Heartbeat struct {
 	Demand            *RateLimit             `protobuf:"bytes,18,opt,name=demand,proto3" json:"demand,omitempty"`                                                   // of a limited session; all bits are set where it has had to wait
 	Activity          *Activity              `protobuf:"bytes,20,opt,name=activity,proto3" json:"activity,omitempty"`                                               // from a client: since its last report
 	Overtaking        bool                   `protobuf:"varint,21,opt,name=overtaking,proto3" json:"overtaking,omitempty"`                                          // from a client: full devices have just made it remove files before it stored closed data
+	Replays           bool                   `protobuf:"varint,22,opt,name=replays,proto3" json:"replays,omitempty"`                                                // from a client: it can replay its buffered changes after an absence
+	Replay            *Replay                `protobuf:"bytes,23,opt,name=replay,proto3" json:"replay,omitempty"`                                                   // from a client that knows of its absence
+	Loss              *Loss                  `protobuf:"bytes,24,opt,name=loss,proto3" json:"loss,omitempty"`                                                       // from a client
 	MountRecovery     *MountRecovery         `protobuf:"bytes,40,opt,name=mount_recovery,json=mountRecovery,proto3" json:"mount_recovery,omitempty"`                // from a client, for some seconds after it has recovered a mount with losses
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -6452,6 +6471,27 @@ func (x *Heartbeat) GetOvertaking() bool {
 		return x.Overtaking
 	}
 	return false
+}
+
+func (x *Heartbeat) GetReplays() bool {
+	if x != nil {
+		return x.Replays
+	}
+	return false
+}
+
+func (x *Heartbeat) GetReplay() *Replay {
+	if x != nil {
+		return x.Replay
+	}
+	return nil
+}
+
+func (x *Heartbeat) GetLoss() *Loss {
+	if x != nil {
+		return x.Loss
+	}
+	return nil
 }
 
 func (x *Heartbeat) GetMountRecovery() *MountRecovery {
@@ -7747,6 +7787,8 @@ type HeartbeatReply struct {
 	Syncing       bool                   `protobuf:"varint,6,opt,name=syncing,proto3" json:"syncing,omitempty"`                               // the leader is waiting for sessions to commit, for a snapshot or backup
 	MetadataFull  bool                   `protobuf:"varint,7,opt,name=metadata_full,json=metadataFull,proto3" json:"metadata_full,omitempty"` // new changes are refused, so the client must not buffer any
 	Share         *RateLimit             `protobuf:"bytes,8,opt,name=share,proto3" json:"share,omitempty"`                                    // the session's part of its rate limits
+	Absence       uint64                 `protobuf:"varint,9,opt,name=absence,proto3" json:"absence,omitempty"`                               // of the session, or 0; see cfs.ReplayStep
+	Index         uint64                 `protobuf:"varint,10,opt,name=index,proto3" json:"index,omitempty"`                                  // of the log, which the leader had applied when the heartbeat arrived
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7837,6 +7879,191 @@ func (x *HeartbeatReply) GetShare() *RateLimit {
 	return nil
 }
 
+func (x *HeartbeatReply) GetAbsence() uint64 {
+	if x != nil {
+		return x.Absence
+	}
+	return 0
+}
+
+func (x *HeartbeatReply) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+// Loss reports changes that a client has accepted and could not commit.
+type Loss struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`                             // rises with each report of the client
+	Files         uint64                 `protobuf:"varint,2,opt,name=files,proto3" json:"files,omitempty"`                               // including directories
+	Paths         [][]byte               `protobuf:"bytes,3,rep,name=paths,proto3" json:"paths,omitempty"`                                // the first few
+	Cause         []byte                 `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`                                // of the first
+	RecoveryDir   []byte                 `protobuf:"bytes,5,opt,name=recovery_dir,json=recoveryDir,proto3" json:"recovery_dir,omitempty"` // on the client; empty if it has saved no data
+	AgeMs         uint64                 `protobuf:"varint,6,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
+	Repeated      bool                   `protobuf:"varint,7,opt,name=repeated,proto3" json:"repeated,omitempty"` // a leader has accepted it before
+	Client        []byte                 `protobuf:"bytes,8,opt,name=client,proto3" json:"client,omitempty"`      // in a status: the name of the session
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Loss) Reset() {
+	*x = Loss{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Loss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Loss) ProtoMessage() {}
+
+func (x *Loss) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Loss.ProtoReflect.Descriptor instead.
+func (*Loss) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
+}
+
+func (x *Loss) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *Loss) GetFiles() uint64 {
+	if x != nil {
+		return x.Files
+	}
+	return 0
+}
+
+func (x *Loss) GetPaths() [][]byte {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+func (x *Loss) GetCause() []byte {
+	if x != nil {
+		return x.Cause
+	}
+	return nil
+}
+
+func (x *Loss) GetRecoveryDir() []byte {
+	if x != nil {
+		return x.RecoveryDir
+	}
+	return nil
+}
+
+func (x *Loss) GetAgeMs() uint64 {
+	if x != nil {
+		return x.AgeMs
+	}
+	return 0
+}
+
+func (x *Loss) GetRepeated() bool {
+	if x != nil {
+		return x.Repeated
+	}
+	return false
+}
+
+func (x *Loss) GetClient() []byte {
+	if x != nil {
+		return x.Client
+	}
+	return nil
+}
+
+// Replay asks for the next step of an absence. If the reply names the same absence, the session is
+// admitted.
+type Replay struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Absence       uint64                 `protobuf:"varint,1,opt,name=absence,proto3" json:"absence,omitempty"`
+	Heard         uint64                 `protobuf:"varint,2,opt,name=heard,proto3" json:"heard,omitempty"`           // HeartbeatReply.index from before the absence
+	Claims        []uint64               `protobuf:"fixed64,3,rep,packed,name=claims,proto3" json:"claims,omitempty"` // that are uncommitted; see cfs.ClaimID
+	Done          bool                   `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`             // everything is replayed, and all leases are returned
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Replay) Reset() {
+	*x = Replay{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Replay) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Replay) ProtoMessage() {}
+
+func (x *Replay) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Replay.ProtoReflect.Descriptor instead.
+func (*Replay) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
+}
+
+func (x *Replay) GetAbsence() uint64 {
+	if x != nil {
+		return x.Absence
+	}
+	return 0
+}
+
+func (x *Replay) GetHeard() uint64 {
+	if x != nil {
+		return x.Heard
+	}
+	return 0
+}
+
+func (x *Replay) GetClaims() []uint64 {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
+func (x *Replay) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
 // StatusRequest has the encoding of Empty unless a field is set. Older servers ignore it.
 type StatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7848,7 +8075,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7860,7 +8087,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7873,7 +8100,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *StatusRequest) GetBrief() bool {
@@ -7908,6 +8135,7 @@ type StatusReply struct {
 	// The rest comes only from the leader.
 	StalledVoters    []uint32           `protobuf:"varint,20,rep,packed,name=stalled_voters,json=stalledVoters,proto3" json:"stalled_voters,omitempty"` // that do not append to their logs
 	SessionFaults    []*SessionFault    `protobuf:"bytes,21,rep,name=session_faults,json=sessionFaults,proto3" json:"session_faults,omitempty"`
+	Losses           []*Loss            `protobuf:"bytes,25,rep,name=losses,proto3" json:"losses,omitempty"` // recent ones, the last of each client
 	Outages          []*Outage          `protobuf:"bytes,28,rep,name=outages,proto3" json:"outages,omitempty"`
 	MetadataFull     bool               `protobuf:"varint,22,opt,name=metadata_full,json=metadataFull,proto3" json:"metadata_full,omitempty"` // as in HeartbeatReply
 	FailingSchedules uint32             `protobuf:"varint,23,opt,name=failing_schedules,json=failingSchedules,proto3" json:"failing_schedules,omitempty"`
@@ -7919,7 +8147,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7931,7 +8159,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7944,7 +8172,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -8101,6 +8329,13 @@ func (x *StatusReply) GetSessionFaults() []*SessionFault {
 	return nil
 }
 
+func (x *StatusReply) GetLosses() []*Loss {
+	if x != nil {
+		return x.Losses
+	}
+	return nil
+}
+
 func (x *StatusReply) GetOutages() []*Outage {
 	if x != nil {
 		return x.Outages
@@ -8147,7 +8382,7 @@ type FileBackup struct {
 
 func (x *FileBackup) Reset() {
 	*x = FileBackup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8159,7 +8394,7 @@ func (x *FileBackup) String() string {
 func (*FileBackup) ProtoMessage() {}
 
 func (x *FileBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8172,7 +8407,7 @@ func (x *FileBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileBackup.ProtoReflect.Descriptor instead.
 func (*FileBackup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *FileBackup) GetCreatedNs() int64 {
@@ -8216,7 +8451,7 @@ type Admin struct {
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8228,7 +8463,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8241,7 +8476,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -8375,7 +8610,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8387,7 +8622,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8400,7 +8635,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -8446,7 +8681,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8458,7 +8693,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8471,7 +8706,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -8530,7 +8765,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8542,7 +8777,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8555,7 +8790,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *OpStats) GetName() string {
@@ -8603,7 +8838,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8615,7 +8850,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8628,7 +8863,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -8658,7 +8893,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8670,7 +8905,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8683,7 +8918,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -8724,7 +8959,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8736,7 +8971,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8749,7 +8984,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -8769,7 +9004,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8781,7 +9016,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8794,7 +9029,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -8828,7 +9063,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8840,7 +9075,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8853,7 +9088,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -8926,7 +9161,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8938,7 +9173,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8951,7 +9186,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *OpStage) GetName() string {
@@ -9012,7 +9247,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9024,7 +9259,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9037,7 +9272,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -9150,7 +9385,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9162,7 +9397,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9175,7 +9410,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -9227,7 +9462,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9239,7 +9474,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9252,7 +9487,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -9407,7 +9642,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9419,7 +9654,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9432,7 +9667,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -9468,7 +9703,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9480,7 +9715,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9493,7 +9728,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Check) GetId() uint64 {
@@ -9520,7 +9755,7 @@ type Restripe struct {
 
 func (x *Restripe) Reset() {
 	*x = Restripe{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9532,7 +9767,7 @@ func (x *Restripe) String() string {
 func (*Restripe) ProtoMessage() {}
 
 func (x *Restripe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9545,7 +9780,7 @@ func (x *Restripe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restripe.ProtoReflect.Descriptor instead.
 func (*Restripe) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Restripe) GetWindow() *Window {
@@ -9564,7 +9799,7 @@ type RestripeReply struct {
 
 func (x *RestripeReply) Reset() {
 	*x = RestripeReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9576,7 +9811,7 @@ func (x *RestripeReply) String() string {
 func (*RestripeReply) ProtoMessage() {}
 
 func (x *RestripeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9589,7 +9824,7 @@ func (x *RestripeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestripeReply.ProtoReflect.Descriptor instead.
 func (*RestripeReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *RestripeReply) GetRewritten() bool {
@@ -9615,7 +9850,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9627,7 +9862,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9640,7 +9875,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -9710,7 +9945,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9722,7 +9957,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9735,7 +9970,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -9805,7 +10040,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9817,7 +10052,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9830,7 +10065,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -9900,7 +10135,7 @@ type SnapshotReply struct {
 
 func (x *SnapshotReply) Reset() {
 	*x = SnapshotReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9912,7 +10147,7 @@ func (x *SnapshotReply) String() string {
 func (*SnapshotReply) ProtoMessage() {}
 
 func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9925,7 +10160,7 @@ func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReply.ProtoReflect.Descriptor instead.
 func (*SnapshotReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SnapshotReply) GetWindow() uint32 {
@@ -9946,7 +10181,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9958,7 +10193,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9971,7 +10206,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -10009,7 +10244,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10021,7 +10256,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10034,7 +10269,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -10086,7 +10321,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10098,7 +10333,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10111,7 +10346,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -10158,7 +10393,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10170,7 +10405,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10183,7 +10418,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -10203,7 +10438,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10215,7 +10450,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10228,7 +10463,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -10256,7 +10491,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10268,7 +10503,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10281,7 +10516,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -10317,7 +10552,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10329,7 +10564,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10342,7 +10577,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -10383,7 +10618,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10395,7 +10630,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10408,7 +10643,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -10438,7 +10673,7 @@ type SessionFault struct {
 
 func (x *SessionFault) Reset() {
 	*x = SessionFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10450,7 +10685,7 @@ func (x *SessionFault) String() string {
 func (*SessionFault) ProtoMessage() {}
 
 func (x *SessionFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10463,7 +10698,7 @@ func (x *SessionFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
 func (*SessionFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *SessionFault) GetSession() uint64 {
@@ -10505,7 +10740,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10517,7 +10752,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10530,7 +10765,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *FetchState) GetPiece() uint64 {
@@ -10559,7 +10794,7 @@ type ScheduleFailure struct {
 
 func (x *ScheduleFailure) Reset() {
 	*x = ScheduleFailure{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10571,7 +10806,7 @@ func (x *ScheduleFailure) String() string {
 func (*ScheduleFailure) ProtoMessage() {}
 
 func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10584,7 +10819,7 @@ func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
 func (*ScheduleFailure) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *ScheduleFailure) GetPath() []byte {
@@ -10677,7 +10912,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	" \x01(\fR\x06ticket\"/\n" +
 	"\aPGEpoch\x12\x0e\n" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\rR\x05epoch\"\xc6\b\n" +
+	"\x05epoch\x18\x02 \x01(\rR\x05epoch\"\xdc\b\n" +
 	"\x02Op\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x10\n" +
@@ -10715,7 +10950,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\bsettings\x18  \x01(\v2\x17.claudefs.wire.SettingsR\bsettings\x12*\n" +
 	"\x05quota\x18! \x01(\v2\x14.claudefs.wire.QuotaR\x05quota\x12\x1f\n" +
 	"\vcheck_quota\x18\" \x01(\bR\n" +
-	"checkQuota\"\xe3\x01\n" +
+	"checkQuota\x12\x14\n" +
+	"\x05claim\x18# \x01(\bR\x05claim\"\xfd\x01\n" +
 	"\aCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x1b\n" +
@@ -10725,7 +10961,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x03gid\x18\x06 \x01(\rR\x03gid\x12\x16\n" +
 	"\x06groups\x18\a \x03(\rR\x06groups\x12\x18\n" +
 	"\aenforce\x18\b \x01(\bR\aenforce\x12#\n" +
-	"\x03ops\x18\t \x03(\v2\x11.claudefs.wire.OpR\x03ops\"\xb9\x01\n" +
+	"\x03ops\x18\t \x03(\v2\x11.claudefs.wire.OpR\x03ops\x12\x18\n" +
+	"\aabsence\x18\n" +
+	" \x01(\x04R\aabsence\"\xb9\x01\n" +
 	"\x06Result\x12'\n" +
 	"\x04attr\x18\x01 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12%\n" +
 	"\x03dir\x18\x02 \x01(\v2\x13.claudefs.wire.AttrR\x03dir\x12,\n" +
@@ -11202,7 +11440,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"started_ns\x18\a \x01(\x10R\tstartedNs\x12\x1d\n" +
 	"\n" +
-	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xca\x06\n" +
+	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xbc\a\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12'\n" +
 	"\x04node\x18\x02 \x01(\v2\x13.claudefs.wire.NodeR\x04node\x12/\n" +
@@ -11227,7 +11465,10 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\bactivity\x18\x14 \x01(\v2\x17.claudefs.wire.ActivityR\bactivity\x12\x1e\n" +
 	"\n" +
 	"overtaking\x18\x15 \x01(\bR\n" +
-	"overtaking\x12C\n" +
+	"overtaking\x12\x18\n" +
+	"\areplays\x18\x16 \x01(\bR\areplays\x12-\n" +
+	"\x06replay\x18\x17 \x01(\v2\x15.claudefs.wire.ReplayR\x06replay\x12'\n" +
+	"\x04loss\x18\x18 \x01(\v2\x13.claudefs.wire.LossR\x04loss\x12C\n" +
 	"\x0emount_recovery\x18( \x01(\v2\x1c.claudefs.wire.MountRecoveryR\rmountRecovery\"O\n" +
 	"\rMountRecovery\x12\x1f\n" +
 	"\vlost_inodes\x18\x01 \x01(\rR\n" +
@@ -11355,7 +11596,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x12\n" +
 	"\x04slot\x18\x02 \x01(\rR\x04slot\x12\x1d\n" +
 	"\n" +
-	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\"\xa3\x02\n" +
+	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\"\xd3\x02\n" +
 	"\x0eHeartbeatReply\x12\x1f\n" +
 	"\vmap_version\x18\x01 \x01(\x04R\n" +
 	"mapVersion\x12\x1f\n" +
@@ -11366,9 +11607,26 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05space\x18\x05 \x01(\v2\x19.claudefs.wire.SpaceGrantR\x05space\x12\x18\n" +
 	"\asyncing\x18\x06 \x01(\bR\asyncing\x12#\n" +
 	"\rmetadata_full\x18\a \x01(\bR\fmetadataFull\x12.\n" +
-	"\x05share\x18\b \x01(\v2\x18.claudefs.wire.RateLimitR\x05share\"%\n" +
+	"\x05share\x18\b \x01(\v2\x18.claudefs.wire.RateLimitR\x05share\x12\x18\n" +
+	"\aabsence\x18\t \x01(\x04R\aabsence\x12\x14\n" +
+	"\x05index\x18\n" +
+	" \x01(\x04R\x05index\"\xce\x01\n" +
+	"\x04Loss\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
+	"\x05files\x18\x02 \x01(\x04R\x05files\x12\x14\n" +
+	"\x05paths\x18\x03 \x03(\fR\x05paths\x12\x14\n" +
+	"\x05cause\x18\x04 \x01(\fR\x05cause\x12!\n" +
+	"\frecovery_dir\x18\x05 \x01(\fR\vrecoveryDir\x12\x15\n" +
+	"\x06age_ms\x18\x06 \x01(\x04R\x05ageMs\x12\x1a\n" +
+	"\brepeated\x18\a \x01(\bR\brepeated\x12\x16\n" +
+	"\x06client\x18\b \x01(\fR\x06client\"d\n" +
+	"\x06Replay\x12\x18\n" +
+	"\aabsence\x18\x01 \x01(\x04R\aabsence\x12\x14\n" +
+	"\x05heard\x18\x02 \x01(\x04R\x05heard\x12\x16\n" +
+	"\x06claims\x18\x03 \x03(\x06R\x06claims\x12\x12\n" +
+	"\x04done\x18\x04 \x01(\bR\x04done\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05brief\x18\x01 \x01(\bR\x05brief\"\xb8\b\n" +
+	"\x05brief\x18\x01 \x01(\bR\x05brief\"\xe5\b\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -11398,7 +11656,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\vfile_backup\x18\x1e \x01(\v2\x19.claudefs.wire.FileBackupR\n" +
 	"fileBackup\x12%\n" +
 	"\x0estalled_voters\x18\x14 \x03(\rR\rstalledVoters\x12B\n" +
-	"\x0esession_faults\x18\x15 \x03(\v2\x1b.claudefs.wire.SessionFaultR\rsessionFaults\x12/\n" +
+	"\x0esession_faults\x18\x15 \x03(\v2\x1b.claudefs.wire.SessionFaultR\rsessionFaults\x12+\n" +
+	"\x06losses\x18\x19 \x03(\v2\x13.claudefs.wire.LossR\x06losses\x12/\n" +
 	"\aoutages\x18\x1c \x03(\v2\x15.claudefs.wire.OutageR\aoutages\x12#\n" +
 	"\rmetadata_full\x18\x16 \x01(\bR\fmetadataFull\x12+\n" +
 	"\x11failing_schedules\x18\x17 \x01(\rR\x10failingSchedules\x12)\n" +
@@ -11632,7 +11891,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 120)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 122)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),  // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),      // 1: claudefs.wire.Backup.Action
@@ -11722,44 +11981,46 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*Replica)(nil),         // 85: claudefs.wire.Replica
 	(*Fill)(nil),            // 86: claudefs.wire.Fill
 	(*HeartbeatReply)(nil),  // 87: claudefs.wire.HeartbeatReply
-	(*StatusRequest)(nil),   // 88: claudefs.wire.StatusRequest
-	(*StatusReply)(nil),     // 89: claudefs.wire.StatusReply
-	(*FileBackup)(nil),      // 90: claudefs.wire.FileBackup
-	(*Admin)(nil),           // 91: claudefs.wire.Admin
-	(*AdminReply)(nil),      // 92: claudefs.wire.AdminReply
-	(*TopReply)(nil),        // 93: claudefs.wire.TopReply
-	(*OpStats)(nil),         // 94: claudefs.wire.OpStats
-	(*HotDir)(nil),          // 95: claudefs.wire.HotDir
-	(*Trace)(nil),           // 96: claudefs.wire.Trace
-	(*Slow)(nil),            // 97: claudefs.wire.Slow
-	(*SlowOp)(nil),          // 98: claudefs.wire.SlowOp
-	(*OpRecord)(nil),        // 99: claudefs.wire.OpRecord
-	(*OpStage)(nil),         // 100: claudefs.wire.OpStage
-	(*InspectReply)(nil),    // 101: claudefs.wire.InspectReply
-	(*FailedDevice)(nil),    // 102: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),      // 103: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),     // 104: claudefs.wire.ReportShard
-	(*Check)(nil),           // 105: claudefs.wire.Check
-	(*Restripe)(nil),        // 106: claudefs.wire.Restripe
-	(*RestripeReply)(nil),   // 107: claudefs.wire.RestripeReply
-	(*CheckReply)(nil),      // 108: claudefs.wire.CheckReply
-	(*Raft)(nil),            // 109: claudefs.wire.Raft
-	(*Snapshot)(nil),        // 110: claudefs.wire.Snapshot
-	(*SnapshotReply)(nil),   // 111: claudefs.wire.SnapshotReply
-	(*ShardKey)(nil),        // 112: claudefs.wire.ShardKey
-	(*PutShard)(nil),        // 113: claudefs.wire.PutShard
-	(*GetShard)(nil),        // 114: claudefs.wire.GetShard
-	(*GetShardReply)(nil),   // 115: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),    // 116: claudefs.wire.DeleteShards
-	(*ListShards)(nil),      // 117: claudefs.wire.ListShards
-	(*ShardInfo)(nil),       // 118: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil), // 119: claudefs.wire.ListShardsReply
-	(*SessionFault)(nil),    // 120: claudefs.wire.SessionFault
-	(*FetchState)(nil),      // 121: claudefs.wire.FetchState
-	(*ScheduleFailure)(nil), // 122: claudefs.wire.ScheduleFailure
-	(*Activity)(nil),        // 123: claudefs.wire.Activity
-	(*Outage)(nil),          // 124: claudefs.wire.Outage
-	(*Part)(nil),            // 125: claudefs.wire.Part
+	(*Loss)(nil),            // 88: claudefs.wire.Loss
+	(*Replay)(nil),          // 89: claudefs.wire.Replay
+	(*StatusRequest)(nil),   // 90: claudefs.wire.StatusRequest
+	(*StatusReply)(nil),     // 91: claudefs.wire.StatusReply
+	(*FileBackup)(nil),      // 92: claudefs.wire.FileBackup
+	(*Admin)(nil),           // 93: claudefs.wire.Admin
+	(*AdminReply)(nil),      // 94: claudefs.wire.AdminReply
+	(*TopReply)(nil),        // 95: claudefs.wire.TopReply
+	(*OpStats)(nil),         // 96: claudefs.wire.OpStats
+	(*HotDir)(nil),          // 97: claudefs.wire.HotDir
+	(*Trace)(nil),           // 98: claudefs.wire.Trace
+	(*Slow)(nil),            // 99: claudefs.wire.Slow
+	(*SlowOp)(nil),          // 100: claudefs.wire.SlowOp
+	(*OpRecord)(nil),        // 101: claudefs.wire.OpRecord
+	(*OpStage)(nil),         // 102: claudefs.wire.OpStage
+	(*InspectReply)(nil),    // 103: claudefs.wire.InspectReply
+	(*FailedDevice)(nil),    // 104: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),      // 105: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),     // 106: claudefs.wire.ReportShard
+	(*Check)(nil),           // 107: claudefs.wire.Check
+	(*Restripe)(nil),        // 108: claudefs.wire.Restripe
+	(*RestripeReply)(nil),   // 109: claudefs.wire.RestripeReply
+	(*CheckReply)(nil),      // 110: claudefs.wire.CheckReply
+	(*Raft)(nil),            // 111: claudefs.wire.Raft
+	(*Snapshot)(nil),        // 112: claudefs.wire.Snapshot
+	(*SnapshotReply)(nil),   // 113: claudefs.wire.SnapshotReply
+	(*ShardKey)(nil),        // 114: claudefs.wire.ShardKey
+	(*PutShard)(nil),        // 115: claudefs.wire.PutShard
+	(*GetShard)(nil),        // 116: claudefs.wire.GetShard
+	(*GetShardReply)(nil),   // 117: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),    // 118: claudefs.wire.DeleteShards
+	(*ListShards)(nil),      // 119: claudefs.wire.ListShards
+	(*ShardInfo)(nil),       // 120: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil), // 121: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),    // 122: claudefs.wire.SessionFault
+	(*FetchState)(nil),      // 123: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil), // 124: claudefs.wire.ScheduleFailure
+	(*Activity)(nil),        // 125: claudefs.wire.Activity
+	(*Outage)(nil),          // 126: claudefs.wire.Outage
+	(*Part)(nil),            // 127: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
@@ -11858,56 +12119,59 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	69,  // 93: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
 	82,  // 94: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
 	51,  // 95: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	123, // 96: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
-	68,  // 97: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
-	69,  // 98: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
-	0,   // 99: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
-	72,  // 100: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
-	72,  // 101: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
-	1,   // 102: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
-	2,   // 103: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
-	79,  // 104: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
-	80,  // 105: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
-	81,  // 106: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
-	56,  // 107: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
-	82,  // 108: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
-	84,  // 109: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
-	51,  // 110: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
-	63,  // 111: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	21,  // 112: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	19,  // 113: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	69,  // 114: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	90,  // 115: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	120, // 116: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
-	124, // 117: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
-	14,  // 118: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
-	122, // 119: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
-	53,  // 120: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
-	51,  // 121: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
-	94,  // 122: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	95,  // 123: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	94,  // 124: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	98,  // 125: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	99,  // 126: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	100, // 127: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	103, // 128: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	86,  // 129: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	102, // 130: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	125, // 131: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	112, // 132: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	18,  // 133: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	112, // 134: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	112, // 135: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	112, // 136: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	112, // 137: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	112, // 138: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	118, // 139: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	85,  // 140: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	141, // [141:141] is the sub-list for method output_type
-	141, // [141:141] is the sub-list for method input_type
-	141, // [141:141] is the sub-list for extension type_name
-	141, // [141:141] is the sub-list for extension extendee
-	0,   // [0:141] is the sub-list for field type_name
+	125, // 96: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	89,  // 97: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
+	88,  // 98: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
+	68,  // 99: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
+	69,  // 100: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
+	0,   // 101: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
+	72,  // 102: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
+	72,  // 103: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
+	1,   // 104: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
+	2,   // 105: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
+	79,  // 106: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
+	80,  // 107: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
+	81,  // 108: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
+	56,  // 109: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
+	82,  // 110: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
+	84,  // 111: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	51,  // 112: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
+	63,  // 113: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	21,  // 114: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	19,  // 115: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	69,  // 116: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
+	92,  // 117: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
+	122, // 118: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	88,  // 119: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
+	126, // 120: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	14,  // 121: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
+	124, // 122: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	53,  // 123: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	51,  // 124: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	96,  // 125: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	97,  // 126: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	96,  // 127: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	100, // 128: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	101, // 129: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	102, // 130: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	105, // 131: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	86,  // 132: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	104, // 133: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	127, // 134: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	114, // 135: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	18,  // 136: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	114, // 137: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	114, // 138: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	114, // 139: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	114, // 140: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	114, // 141: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	120, // 142: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	85,  // 143: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	144, // [144:144] is the sub-list for method output_type
+	144, // [144:144] is the sub-list for method input_type
+	144, // [144:144] is the sub-list for extension type_name
+	144, // [144:144] is the sub-list for extension extendee
+	0,   // [0:144] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -11922,7 +12186,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   120,
+			NumMessages:   122,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -11,6 +11,9 @@ import (
 // CheckLevel rejects a command that has an operation above the cluster's feature level. The level
 // never falls, so a command that passes is still valid when it is applied.
 func CheckLevel(c *cfs.Command, level cfs.Level) error {
+	if c.Absence != 0 && level < cfs.LevelReplay {
+		return cfs.Errorf("command", cfs.Unsupported, "an absence needs feature level %d, but the cluster is at level %d", cfs.LevelReplay, level)
+	}
 	for i := range c.Ops {
 		op := &c.Ops[i]
 		if op.Kind == cfs.OpSetLevel {
@@ -42,7 +45,10 @@ func CheckLevel(c *cfs.Command, level cfs.Level) error {
 			need = max(need, cfs.LevelMaintenance)
 		}
 		if level < cfs.LevelTenants && usesTenants(op) {
-			need = cfs.LevelTenants
+			need = max(need, cfs.LevelTenants)
+		}
+		if op.Claim {
+			need = max(need, cfs.LevelReplay)
 		}
 		if need > level {
 			return cfs.Errorf(op.Kind.String(), cfs.Unsupported,

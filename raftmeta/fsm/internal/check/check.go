@@ -181,6 +181,7 @@ func (c *checker) dependents() {
 			c.fault("the suspension of session %d is invalid or orphaned", id)
 		}
 	})
+	c.absences()
 	c.sized(schema.PrefixRangeHolder, 17, func(k, _ []byte) {
 		if id := cfs.SessionID(schema.Uint64(k[1:])); c.sessions[id] == nil {
 			c.fault("session %d has ended, but holds range leases", id)
@@ -191,6 +192,27 @@ func (c *checker) dependents() {
 		s := c.sessions[id]
 		if _, ok := schema.DecodeReply(v); !ok || s == nil && !c.ended(id) || s != nil && schema.Uint64(k[9:]) < s.LowWater {
 			c.fault("saved reply %x is invalid, orphaned or below its session's low-water mark", k)
+		}
+	})
+}
+
+// absences checks the rows and counters of the sessions that can replay.
+func (c *checker) absences() {
+	since := map[cfs.SessionID]uint64{}
+	c.sized(schema.PrefixReplay, 9, func(k, v []byte) {
+		id := cfs.SessionID(schema.Uint64(k[1:]))
+		r, ok := schema.DecodeReplay(v)
+		if !ok || c.sessions[id] == nil || r.Absence > c.counters[schema.Watermark] {
+			c.fault("the replay record of session %d is invalid, orphaned or above the watermark", id)
+		}
+		if r.Since != 0 {
+			since[id] = r.Since
+		}
+	})
+	c.counter(schema.Absences, uint64(len(since)))
+	c.sized(schema.PrefixTouched, 25, func(k, _ []byte) {
+		if id := cfs.SessionID(schema.Uint64(k[1:])); since[id] != schema.Uint64(k[9:]) && !c.ended(id) {
+			c.fault("changed entry %x belongs to no absence", k)
 		}
 	})
 }

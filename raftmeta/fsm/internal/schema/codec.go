@@ -29,6 +29,8 @@ func (e *Encoder) u32(v uint32) { e.b = binary.LittleEndian.AppendUint32(e.b, v)
 
 func (e *Encoder) u64(v uint64) { e.b = binary.LittleEndian.AppendUint64(e.b, v) }
 
+func (e *Encoder) uvarint(v uint64) { e.b = binary.AppendUvarint(e.b, v) }
+
 func (e *Encoder) bool(v bool) { e.u8(FlagIf(v, 1)) }
 
 func (e *Encoder) bytes(v []byte) {
@@ -67,6 +69,17 @@ func (d *decoder) u16() uint16 { return binary.LittleEndian.Uint16(d.take(2)) }
 func (d *decoder) u32() uint32 { return binary.LittleEndian.Uint32(d.take(4)) }
 
 func (d *decoder) u64() uint64 { return binary.LittleEndian.Uint64(d.take(8)) }
+
+// uvarint accepts only the shortest encoding of a number.
+func (d *decoder) uvarint() uint64 {
+	v, n := binary.Uvarint(d.b)
+	if n <= 0 || n > 1 && d.b[n-1] == 0 {
+		d.bad = true
+		return 0
+	}
+	d.b = d.b[n:]
+	return v
+}
 
 // bool accepts only 0 and 1.
 func (d *decoder) bool() bool {

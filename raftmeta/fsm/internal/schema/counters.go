@@ -29,6 +29,15 @@ const (
 	RelocationSweep = "relocation-sweep" // the same for relocation
 )
 
+// Absences; see cfs.ReplayStep.
+const (
+	Absences = "absences" // sessions that have one
+	// Watermark is the log index up to which an absent session may know inodes, or 0 without one.
+	Watermark = "absence-watermark"
+	// ReadOnlyChanged is the log index at which ReadOnly last changed during an absence.
+	ReadOnlyChanged = "read-only-changed"
+)
+
 // These values are byte strings. The last two are absent once their migration is complete.
 const (
 	ClusterID = "cluster"

@@ -12,7 +12,12 @@ type Dirent struct {
 	Mode uint32 // type bits
 	// Added is the log index at which the entry was written, or 0 if no snapshot existed then.
 	Added uint64
+	// Claimant is the session that added the entry with cfs.Op.Claim, or 0.
+	Claimant cfs.SessionID
 }
+
+// isClaimed is set in the stored mode of an entry that has a claimant.
+const isClaimed = 1
 
 // DirentKey returns the key of a directory entry.
 func DirentKey(dir cfs.Ino, name string) []byte {
@@ -27,7 +32,12 @@ func EncodeDirent(v Dirent) []byte { return newEncoder(12).Dirent(v) }
 // Dirent encodes a directory entry.
 func (e *Encoder) Dirent(v Dirent) []byte {
 	e.u64(uint64(v.Ino))
-	e.u32(v.Mode)
+	if v.Claimant == 0 {
+		e.u32(v.Mode)
+	} else {
+		e.u32(v.Mode | isClaimed)
+		e.uvarint(uint64(v.Claimant))
+	}
 	if v.Added != 0 {
 		e.u64(v.Added)
 	}
@@ -38,6 +48,10 @@ func (e *Encoder) Dirent(v Dirent) []byte {
 func DecodeDirent(b []byte) (Dirent, bool) {
 	d := newDecoder(b)
 	v := Dirent{Ino: cfs.Ino(d.u64()), Mode: d.u32()}
+	if v.Mode&isClaimed != 0 {
+		v.Mode, v.Claimant = v.Mode&^isClaimed, cfs.SessionID(d.uvarint())
+		d.bad = d.bad || v.Claimant == 0
+	}
 	if len(d.b) > 0 {
 		v.Added = d.u64()
 		d.bad = d.bad || v.Added == 0

@@ -20,6 +20,13 @@ type Inode struct {
 	Born     uint64   // log index of its creation
 	Link     cfs.Link // one of its names, or zero; the others have rows
 	Versions cfs.Versions
+	// Entries records who has changed the entries of a directory, and when, in Unix seconds.
+	Entries LastChange
+	// Changes is nil unless the inode was last changed while a session was absent.
+	Changes *Changes
+
+	// Claimant is that of the directory entry by which the inode was found. It is not stored.
+	Claimant cfs.SessionID
 
 	// Was has the values of the stored row, for comparison with the new ones.
 	Was struct {
@@ -68,7 +75,9 @@ const (
 	extSnapshots
 	extLink
 	extVersions
-	extFlags = extVersions<<1 - 1
+	extEntries
+	extChanges
+	extFlags = extChanges<<1 - 1
 )
 
 // InodeKey returns the key of an inode.
@@ -131,7 +140,8 @@ func (e *Encoder) Inode(n *Inode) []byte {
 func (e *Encoder) extension(n *Inode) {
 	versioned := n.Versions != cfs.Versions{}
 	e.u8(FlagIf(n.IsVolumeRoot, extVolumeRoot) | FlagIf(n.IsShared, extShared) | FlagIf(n.HasSnapshots, extSnapshots) |
-		FlagIf(n.Link.Dir != 0, extLink) | FlagIf(versioned, extVersions))
+		FlagIf(n.Link.Dir != 0, extLink) | FlagIf(versioned, extVersions) |
+		FlagIf(n.Entries.By != 0, extEntries) | FlagIf(n.Changes != nil, extChanges))
 	e.u32(uint32(n.Volume))
 	e.u64(n.Born)
 	if n.Link.Dir != 0 {
@@ -144,6 +154,14 @@ func (e *Encoder) extension(n *Inode) {
 		e.Version(&n.Versions.Content)
 		e.Version(&n.Versions.Permissions)
 		e.Version(&n.Versions.Times)
+	}
+	if n.Entries.By != 0 {
+		e.lastChange(n.Entries)
+	}
+	if n.Changes != nil {
+		for _, c := range n.Changes {
+			e.lastChange(c)
+		}
 	}
 }
 
@@ -180,6 +198,16 @@ func (d *decoder) extension(n *Inode) {
 	if flags&extVersions != 0 {
 		n.Versions = cfs.Versions{Content: d.version(), Permissions: d.version(), Times: d.version()}
 		d.bad = d.bad || n.Versions == cfs.Versions{}
+	}
+	if flags&extEntries != 0 {
+		n.Entries = d.lastChange()
+		d.bad = d.bad || n.Entries.By == 0
+	}
+	if flags&extChanges != 0 {
+		n.Changes = new(Changes)
+		for i := range n.Changes {
+			n.Changes[i] = d.lastChange()
+		}
 	}
 	d.bad = d.bad || flags > extFlags
 }

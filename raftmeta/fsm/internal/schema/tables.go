@@ -34,9 +34,11 @@ const (
 	PrefixXattr        = 'X' // inode, name
 	PrefixImage        = 'Y' // key, 0, snapshot: a before-image
 	PrefixUnreferenced = 'Z' // session, counter, group: a stripe that may be reused
+	PrefixReplay       = 'a' // session: its client can replay after an absence
 	PrefixBackup       = 'b' // kind, ID: backups and their parked stripes
 	PrefixConsumer     = 'c' // name: a reader of the journal
 	PrefixCookie       = 'd' // directory, cookie, name: entries in cookie order
+	PrefixTouched      = 'e' // session, absence, claim ID: another session has changed that entry
 	PrefixRangeHolder  = 'g' // session, inode: it may hold range leases
 	PrefixHeldBy       = 'h' // session, inode: index of PrefixHold
 	PrefixInos         = 'i' // session: granted inode numbers
@@ -88,6 +90,8 @@ var tables = [256]table{
 	PrefixXattr:        {cfs.LevelBase, true, value(DecodeBytes)},
 	PrefixImage:        {cfs.LevelVolumes, false, value(DecodeImage)},
 	PrefixUnreferenced: {cfs.LevelBase, false, empty},
+	PrefixReplay:       {cfs.LevelReplay, false, value(DecodeReplay)},
+	PrefixTouched:      {cfs.LevelReplay, false, empty},
 	PrefixBackup:       {cfs.LevelVolumes, false, validBackup},
 	PrefixConsumer:     {cfs.LevelBase, false, keyed(DecodeConsumer)},
 	PrefixCookie:       {cfs.LevelDirectories, true, value(DecodeDirent)},

@@ -1,0 +1,57 @@
+package cfs
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"time"
+)
+
+const (
+	// ContestTime is how long a change of a directory's entries keeps other clients from buffering
+	// claims in it.
+	ContestTime = 15 * time.Minute
+	// MaxClaimIDs bounds those of a ReplayAdmit.
+	MaxClaimIDs = MaxXattrValue / 8
+)
+
+// ReplayStep is what an OpReplay does.
+//
+// The suspension of a session that can replay begins an absence, which the log index of that
+// suspension identifies. Other sessions then ignore its leases, and its commands are refused. When
+// its client returns, the session is admitted. The client commits what it has buffered, returns all
+// leases, and ends the absence.
+type ReplayStep uint32
+
+// The steps.
+const (
+	// ReplayEnable records that the session's client can replay, and ReplayDisable that it cannot.
+	// The latter is Conflict during an absence.
+	ReplayEnable ReplayStep = iota + 1
+	ReplayDisable
+	// ReplayAdmit admits the session {Index: the last log index that its client heard of, Value: the
+	// little-endian ClaimIDs of its uncommitted operations}. It is Conflict if another session has broken
+	// one of its claims.
+	ReplayAdmit
+	// ReplayEnd ends the absence {Index}. Any other absence is Conflict.
+	ReplayEnd
+	// ReplayRelease ends some of a suspended session's holds of inodes without a name.
+	ReplayRelease
+)
+
+// ClaimID returns the hash by which a name in a directory is compared during an absence.
+func ClaimID(dir Ino, name string) uint64 {
+	sum := sha256.Sum256(append(binary.LittleEndian.AppendUint64(nil, uint64(dir)), name...))
+	return binary.LittleEndian.Uint64(sum[:])
+}
+
+// ClaimIDs returns the IDs of the name that an operation claims, and of the empty name in its
+// directory, which stands for the removal of that. It returns nil if op is no claim.
+func (op *Op) ClaimIDs() []uint64 {
+	switch {
+	case !op.Claim:
+		return nil
+	case op.Kind == OpRename:
+		return []uint64{ClaimID(op.NewDir, op.NewName), ClaimID(op.NewDir, "")}
+	}
+	return []uint64{ClaimID(op.Dir, op.Name), ClaimID(op.Dir, "")}
+}

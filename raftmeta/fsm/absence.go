@@ -1,0 +1,220 @@
+package fsm
+
+import (
+	"encoding/binary"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
+)
+
+// Replay is the record of a session whose client can replay after an absence.
+type Replay = schema.Replay
+
+// ReadReplay returns the record of a session, and false if its client cannot replay.
+func ReadReplay(r Reader, id cfs.SessionID) (Replay, bool, error) {
+	t := inspect(r)
+	record, ok := t.replay(id)
+	return record, ok, t.Err()
+}
+
+func (vw *view) replay(id cfs.SessionID) (Replay, bool) {
+	return txn.Load(&vw.View, schema.ReplayKey(id), schema.DecodeReplay)
+}
+
+// absence returns the record of a session if it is absent, and otherwise the zero value.
+func (vw *view) absence(id cfs.SessionID) Replay {
+	if id == 0 || vw.features().watermark == 0 {
+		return Replay{}
+	}
+	if r, _ := vw.replay(id); r.Absence != 0 {
+		return r
+	}
+	return Replay{}
+}
+
+// absenceTable begins and ends absences (see cfs.ReplayStep), and records what other sessions
+// change meanwhile.
+type absenceTable struct{ *command }
+
+func (a absenceTable) put(id cfs.SessionID, r Replay) {
+	a.Put(schema.ReplayKey(id), a.Encode().Replay(r))
+}
+
+// begin starts an absence, if the session can replay.
+func (a absenceTable) begin(id cfs.SessionID) {
+	r, ok := a.replay(id)
+	if !ok {
+		return
+	}
+	if r.Since == 0 {
+		r.Since = a.Index
+		a.AddCounter(schema.Absences, 1)
+	}
+	r.Absence, r.Admitted = a.Index, false
+	a.put(id, r)
+	a.raiseWatermark()
+}
+
+// raiseWatermark has the changes recorded of all inodes that exist now.
+func (a absenceTable) raiseWatermark() {
+	a.SetCounter(schema.Watermark, a.Index)
+	a.features().watermark = a.Index
+}
+
+// apply executes an OpReplay, apart from cfs.ReplayRelease.
+func (a absenceTable) apply(op *cfs.Op) cfs.Kind {
+	r, enabled := a.replay(op.Sess)
+	_, suspended := a.Get(schema.SuspensionKey(op.Sess))
+	switch cfs.ReplayStep(op.Flags) {
+	case cfs.ReplayEnable:
+		if !enabled {
+			a.put(op.Sess, Replay{})
+		}
+	case cfs.ReplayDisable:
+		if r.Absence != 0 {
+			return cfs.Conflict
+		}
+		a.remove(op.Sess)
+	case cfs.ReplayAdmit:
+		switch {
+		case len(op.Value)%8 != 0:
+			return cfs.Invalid
+		case suspended || r.Absence == 0:
+			return cfs.Busy
+		case !r.Admitted && r.ClaimBroken > op.Index || a.touchedAny(op.Sess, r.Since, op.Value):
+			return cfs.Conflict
+		}
+		r.Admitted = true
+		a.put(op.Sess, r)
+	case cfs.ReplayEnd:
+		if !r.Admitted || r.Absence != op.Index {
+			return cfs.Conflict
+		}
+		a.uncount()
+		a.put(op.Sess, Replay{ClaimBroken: r.ClaimBroken})
+		if !a.clearTouched(op.Sess) {
+			a.Put(schema.EndedKey(op.Sess), []byte{schema.RecordVersion})
+		}
+	default:
+		return cfs.Invalid
+	}
+	return cfs.KindOK
+}
+
+// remove deletes the record of a session.
+func (a absenceTable) remove(id cfs.SessionID) {
+	r, ok := a.replay(id)
+	if r.Absence != 0 {
+		a.uncount()
+	}
+	if ok {
+		a.Delete(schema.ReplayKey(id))
+	}
+}
+
+// uncount notes that an absence has ended.
+func (a absenceTable) uncount() {
+	if a.AddCounter(schema.Absences, ^uint64(0)); a.Counter(schema.Absences) > 0 {
+		return
+	}
+	for _, name := range [...]string{schema.Absences, schema.Watermark, schema.ReadOnlyChanged} {
+		a.Delete(schema.CounterKey(name))
+	}
+	a.features().watermark = 0
+}
+
+func (a absenceTable) touched(id cfs.SessionID, since, claimID uint64) bool {
+	_, ok := a.Get(schema.TouchedKey(id, since, claimID))
+	return ok
+}
+
+func (a absenceTable) touchedAny(id cfs.SessionID, since uint64, claimIDs []byte) bool {
+	for ; len(claimIDs) > 0; claimIDs = claimIDs[8:] {
+		if a.touched(id, since, binary.LittleEndian.Uint64(claimIDs)) {
+			return true
+		}
+	}
+	return false
+}
+
+// clearTouched deletes the rows of a session's past absences, and reports whether none is left.
+func (a absenceTable) clearTouched(id cfs.SessionID) bool {
+	if !a.features().replay {
+		return true
+	}
+	end := schema.TouchedKey(id+1, 0, 0)
+	if r := a.absence(id); r.Since != 0 {
+		end = schema.TouchedKey(id, r.Since, 0)
+	}
+	keys, all := a.FirstKeys(schema.TouchedKey(id, 0, 0), end, a.reapable())
+	for _, k := range keys {
+		a.Delete(k)
+	}
+	a.reaped += len(keys)
+	return all
+}
+
+// noteChange records that the command changes aspects of an inode, which the caller then stores.
+// Nothing is recorded of an inode that no absent session can know.
+func (a absenceTable) noteChange(n *schema.Inode, aspects ...schema.Aspect) {
+	// A merge may bring a deleted inode back under its old number.
+	if mark := a.features().watermark; mark == 0 || n.Born > mark && !a.merging {
+		n.Changes = nil
+		return
+	}
+	for _, aspect := range aspects {
+		if n.Changes == nil {
+			n.Changes = new(schema.Changes)
+		}
+		n.Changes[aspect].Record(a.sess, a.Index)
+	}
+}
+
+// noteEntry records that the command adds or removes an entry of dir, which the caller then stores.
+// claimant is that of the entry that it removes, or 0.
+func (a absenceTable) noteEntry(dir *schema.Inode, name string, claimant cfs.SessionID) {
+	if !a.features().replay {
+		return
+	}
+	dir.Entries.Record(a.sess, unixSeconds(a.stamp))
+	a.noteChange(dir, schema.Data)
+	// The claimant may be cut off already, although it is not suspended yet.
+	if claimant != 0 && claimant != a.sess {
+		if r, ok := a.replay(claimant); ok && r.ClaimBroken != a.Index {
+			r.ClaimBroken = a.Index
+			a.put(claimant, r)
+		}
+	}
+	if dir.Owner != claimant {
+		a.touch(dir, name)
+	}
+}
+
+// touch records a name for the absent holder of a directory's lease, who may have claimed it. The
+// empty name stands for the removal of the directory.
+func (a absenceTable) touch(dir *schema.Inode, name string) {
+	if r := a.absence(dir.Owner); r.Since != 0 && dir.Owner != a.sess {
+		a.Put(schema.TouchedKey(dir.Owner, r.Since, cfs.ClaimID(dir.Ino, name)), []byte{schema.RecordVersion})
+	}
+}
+
+// rival returns another session that has changed the entries of dir within cfs.ContestTime, or 0.
+func (a absenceTable) rival(dir *schema.Inode) cfs.SessionID {
+	by, at := dir.Entries.Except(a.sess)
+	if unixSeconds(a.stamp) > at+uint64(cfs.ContestTime/time.Second) {
+		return 0
+	}
+	return by
+}
+
+func unixSeconds(ns int64) uint64 { return uint64(max(ns, 0) / int64(time.Second)) }
+
+// setReadOnly sets schema.ReadOnly. A change of it keeps the absent sessions from replaying.
+func (a absenceTable) setReadOnly(on bool) {
+	if a.features().watermark != 0 && on != (a.Counter(schema.ReadOnly) != 0) {
+		a.SetCounter(schema.ReadOnlyChanged, a.Index)
+	}
+	a.SetFlag(schema.ReadOnly, on)
+}
