@@ -38,7 +38,8 @@ type effects struct {
 	ownTerm    bool // an entry is from the term that this node leads
 	removed    bool // this node is no longer a member
 	sessions   []sessionChange
-	locks      []cfs.Ino // inodes whose locks have changed
+	replays    []cfs.SessionID // whose fsm.Replay may have changed
+	locks      []cfs.Ino       // inodes whose locks have changed
 	entries    []nameindex.Change
 	answers    []answer
 	bytes      int64 // of the entries' data
@@ -215,8 +216,11 @@ func (f *effects) note(cmd *cfs.Command, reply *cfs.Reply) {
 			f.mapChanged = true
 		case cfs.OpOpenSession:
 			f.sessions = append(f.sessions, sessionChange{id: reply.Results[i].Session, name: op.Name, key: op.Enrolled.Key})
+			f.replays = append(f.replays, reply.Results[i].Session)
 		case cfs.OpExpireSession:
 			f.sessions = append(f.sessions, sessionChange{id: op.Sess, ended: true})
+		case cfs.OpSuspendSession, cfs.OpReplay:
+			f.replays = append(f.replays, op.Sess)
 		}
 	}
 }
@@ -232,6 +236,11 @@ func (l *loop) publish(eff *effects) error {
 	}
 	if ls := l.n.leading.Load(); ls != nil {
 		ls.noteSessions(eff.sessions)
+		if len(eff.replays) > 0 {
+			if err := ls.host.View(func(r fsm.Reader) error { return ls.replays.load(r, eff.replays...) }); err != nil {
+				return err
+			}
+		}
 		ls.waits.changed(eff.locks, slices.ContainsFunc(eff.sessions, func(c sessionChange) bool { return c.ended }))
 		if eff.mapChanged {
 			ls.loop.Wake()

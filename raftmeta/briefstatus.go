@@ -1,6 +1,8 @@
 package raftmeta
 
 import (
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -17,5 +19,10 @@ func (n *Node) serveStatus(r *wire.Request) (wire.Response, error) {
 	if err := r.Decode(&m); err != nil {
 		return wire.Response{}, err
 	}
-	return wire.Response{Body: n.status(m.Brief)}, nil
+	status := n.status(m.Brief)
+	seesAllFiles := func(role cfs.Role) bool { return role == cfs.RoleAdmin || role == cfs.RoleStorage }
+	if len(status.Losses) > 0 && auth.CheckRole(n.Map(), r.Peer, "status", seesAllFiles) != nil {
+		status.Losses = redactLosses(status.Losses, r.Peer)
+	}
+	return wire.Response{Body: status}, nil
 }

@@ -62,6 +62,8 @@ type leaderState struct {
 	feed     *deletefeed.Router
 	scans    scanbudget.Budget
 	atimes   atimeFilter
+	replays  replayKeeper
+	losses   lossLog
 
 	inlineFull atomic.Bool  // clients must not write inline data
 	syncs      atomic.Int32 // calls of syncSessions that are waiting

@@ -252,7 +252,7 @@ type change struct {
 	cmd   *cfs.Command
 	some  [4]lease.Key // room for keys
 	takes bool         // it acquires a directory
-	// opened are the files that a merge has open for writing until the change ends.
+	// opened are the files that it has open for writing until it ends; see openReplaced.
 	opened []cfs.Ino
 }
 
@@ -273,11 +273,12 @@ func (l *leases) begin(ctx context.Context, c *cfs.Command, body []byte) (*chang
 	if len(keys) == 0 && !slices.ContainsFunc(c.Ops, returnsRanges) || planted.Is(planted.LeaseIgnored) {
 		return nil, body, nil
 	}
-	if err := ch.openMerged(ctx); err != nil {
+	if err := ch.openReplaced(ctx); err != nil {
 		ch.end(nil, 0)
 		return nil, nil, err
 	}
-	ch.Owner = namesOwned(c)
+	// Others have not waited for the exclusive leases of a session that replays.
+	ch.Owner, look = c.Absence == 0 && namesOwned(c), look || c.Absence != 0
 	if op := &c.Ops[0]; len(c.Ops) == 1 && (op.Kind == cfs.OpUnlink || op.Kind == cfs.OpCreate && !op.Attr.IsDir()) {
 		ch.TimesOnly = op.Dir
 	}
@@ -461,8 +462,10 @@ func (ch *change) endLocked(reply *cfs.Reply, index uint64) {
 			}
 		}
 	}
-	for _, i := range ch.opened {
-		l.t.Closed(ch.cmd.Session, i)
+	if ch.cmd.Absence == 0 { // Otherwise the client may have them open too, and says so if asked.
+		for _, i := range ch.opened {
+			l.t.Closed(ch.cmd.Session, i)
+		}
 	}
 	l.t.End(&ch.Change)
 }

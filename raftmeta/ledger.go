@@ -41,7 +41,7 @@ type account struct {
 // until it has heard from it. An old measurement may withhold space, but never promises it twice.
 type ledger struct {
 	measure func() (space, error)
-	isOpen  func(cfs.SessionID) bool
+	counts  func(cfs.SessionID) bool // reports whether a session keeps its reservation
 
 	mu       sync.Mutex
 	accounts map[cfs.SessionID]account
@@ -66,8 +66,8 @@ type scanResult struct {
 	current bool
 }
 
-func newLedger(inherited []cfs.SessionID, measure func() (space, error), isOpen func(cfs.SessionID) bool) *ledger {
-	l := &ledger{measure: measure, isOpen: isOpen, accounts: map[cfs.SessionID]account{}}
+func newLedger(inherited []cfs.SessionID, measure func() (space, error), counts func(cfs.SessionID) bool) *ledger {
+	l := &ledger{measure: measure, counts: counts, accounts: map[cfs.SessionID]account{}}
 	for _, id := range inherited {
 		l.accounts[id] = account{unknown: true}
 	}
@@ -83,7 +83,7 @@ func (l *ledger) remeasure(now time.Time) (space, error) {
 	// The accounts come first, so the measurement includes all that they call spent, and the last
 	// commit of a session that has ended.
 	l.mu.Lock()
-	maps.DeleteFunc(l.accounts, func(id cfs.SessionID, _ account) bool { return !l.isOpen(id) })
+	maps.DeleteFunc(l.accounts, func(id cfs.SessionID, _ account) bool { return !l.counts(id) })
 	outstanding, granted := uint64(0), l.granted
 	l.unknown = 0
 	for _, a := range l.accounts {

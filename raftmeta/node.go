@@ -229,7 +229,7 @@ func (n *Node) status(brief bool) *wirepb.StatusReply {
 		m, r.Gateways = ls.topology.WithUsage(m), ls.gateways.list(time.Now())
 		r.StalledVoters, r.SessionFaults, r.MetadataFull = n.otherVoters((*peerHealth).stalled), ls.sessions.faults(), n.metadataFull()
 		ls.volumes.AddStatus(r)
-		r.Outages, r.Scans = ls.topology.Outages(), ls.scans.Progress(time.Now())
+		r.Outages, r.Scans, r.Losses = ls.topology.Outages(), ls.scans.Progress(time.Now()), ls.losses.recent(time.Now())
 	}
 	r.Map = wire.StatusMapToPB(m, brief)
 	err := n.state.view(func(v kv.View) error {

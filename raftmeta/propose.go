@@ -121,7 +121,7 @@ func mayProposeWithoutSession(op *cfs.Op, from *wire.Peer) bool {
 // peerCommand runs a command from the wire, if its session belongs to the peer.
 func (n *Node) peerCommand(ctx context.Context, c *cfs.Command, p *wire.Peer, body []byte) (*cfs.Reply, error) {
 	if c.Session == 0 && c.Ops[0].Kind == cfs.OpOpenSession {
-		return n.openSession(ctx, c.Ops[0].Name, p)
+		return n.openSession(ctx, &c.Ops[0], p)
 	}
 	if c.Session == 0 || auth.KeyOf(p) == "" {
 		return n.command(ctx, c, body)
@@ -147,8 +147,8 @@ func (n *Node) peerCommand(ctx context.Context, c *cfs.Command, p *wire.Peer, bo
 }
 
 // openSession opens a session for the key of the peer's connection.
-func (n *Node) openSession(ctx context.Context, name string, p *wire.Peer) (*cfs.Reply, error) {
-	op := cfs.Op{Kind: cfs.OpOpenSession, Name: name}
+func (n *Node) openSession(ctx context.Context, asked *cfs.Op, p *wire.Peer) (*cfs.Reply, error) {
+	op := cfs.Op{Kind: cfs.OpOpenSession, Name: asked.Name, Hold: asked.Hold && !isService(asked.Name)}
 	if auth.KeyOf(p) == "" {
 		return n.own(ctx, op)
 	}

@@ -74,7 +74,8 @@ func (ch *change) claimRangesLocked() {
 	ranges, id, now := &ch.l.t.Ranges, ch.cmd.Session, ch.l.now()
 	for i := range ch.cmd.Ops {
 		switch op := &ch.cmd.Ops[i]; {
-		case op.Lease, op.Kind == cfs.OpWrite && op.Flags&cfs.WriteRanged != 0, op.Mask == cfs.SetRelatime:
+		case op.Mask == cfs.SetRelatime:
+		case ch.cmd.Absence == 0 && (op.Lease || op.Kind == cfs.OpWrite && op.Flags&cfs.WriteRanged != 0):
 		case op.Kind == cfs.OpWrite && !op.Exclusive && op.Attr.Size == 0:
 			ranges.Claim(&ch.Wait, id, op.Ino, op.Extents, now)
 		case op.Kind == cfs.OpWrite:

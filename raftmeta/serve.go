@@ -160,7 +160,7 @@ func (n *Node) serveQuery(ctx context.Context, r *wire.Request) (wire.Response, 
 // unknown, and leases go on by what is said here, so a leader makes sure first that it still
 // leads: another may have opened the session meanwhile, or change what is leased.
 func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Response, error) {
-	arrived := time.Now()
+	arrived, applied := time.Now(), n.indexes.applied.Load()
 	var m wirepb.Heartbeat
 	if err := r.Decode(&m); err != nil {
 		return wire.Response{}, err
@@ -196,6 +196,11 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 		if err := confine(n, r.Peer, (*tenants.Gate).Heartbeat, &m); err != nil {
 			return wire.Response{}, err
 		}
+		absence, err := ls.replays.beat(ctx, &m)
+		if err != nil {
+			return wire.Response{}, err
+		}
+		reply.Absence, reply.Index = absence, applied
 		epoch, known := ls.leases.beat(&m, arrived)
 		if !known {
 			return wire.Response{}, cfs.Errorf("heartbeat", cfs.NoSession, "session %d is unknown or expired", id)
@@ -204,6 +209,9 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 			if err := ls.recordGateway(id, m.Gateway, r.Peer); err != nil {
 				return wire.Response{}, err
 			}
+		}
+		if m.Loss != nil && (r.Peer == nil || !ls.losses.add(id, r.Peer.Name, m.Loss, arrived)) {
+			m.Loss = nil // It needs no event.
 		}
 		n.cfg.observeHeartbeat(&m, r.Peer)
 		ls.sessions.noteUnreachable(id, m.Unreachable, n.Map())

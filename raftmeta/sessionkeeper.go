@@ -33,10 +33,13 @@ const (
 
 // sessionKeeper decides when the leader ends a silent session.
 //
-// After Config.SessionTimeout the client uses none of its leases, and the session is suspended. It
-// keeps its exclusive leases, locks and reserved space until another client needs one of them, or
-// for Config.SessionLimit. A heartbeat resumes it. Both steps go through the log, so that a new
-// leader neither waits for a suspended session nor ends a resumed one early.
+// After Config.SessionTimeout the client uses none of its leases, and the session is suspended. A
+// heartbeat resumes it. Both steps go through the log, so that a new leader neither waits for a
+// suspended session nor ends a resumed one early.
+//
+// A suspended session ends after Config.SessionLimit, or when another client needs one of its locks.
+// If its client can replay, it is absent (see replayKeeper), and gives up its leases and space
+// without ending. Otherwise it keeps them, and ends when another client needs them.
 type sessionKeeper struct {
 	sessionTable
 	log    control.Log
@@ -115,7 +118,7 @@ func (k *sessionKeeper) resume(ctx context.Context, ids []cfs.SessionID) error {
 	for _, id := range ids {
 		k.cfg.Logger.Info("resuming session", "session", id)
 		k.update(id, func(s *liveness) bool {
-			s.suspended = s.fenced
+			s.suspended, s.unreserved = s.fenced, false
 			return true
 		})
 	}
@@ -165,6 +168,8 @@ func (k *sessionKeeper) expire(ctx context.Context) error {
 	suspended := k.filter(func(id cfs.SessionID, s *liveness) bool {
 		if s.suspended && (s.fenced || time.Since(s.lastSeen) > k.cfg.SessionLimit) {
 			reasons[id] = "timed out"
+		} else if s.suspended && squeezed && s.absence != 0 {
+			s.unreserved = true
 		} else if s.suspended && squeezed {
 			reasons[id] = "another client needs its reserved space"
 		}
@@ -186,13 +191,20 @@ func (k *sessionKeeper) expire(ctx context.Context) error {
 	for _, id := range suspended[:max(0, len(suspended)-maxSuspended)] {
 		reasons[id] = "too many sessions are suspended"
 	}
+	var errs []error
 	for range min(len(suspended), maxHoldersChecked) {
 		k.nextHolder = (k.nextHolder + 1) % len(suspended)
-		if id := suspended[k.nextHolder]; k.holdsScarceSpace(id, low) {
+		switch id := suspended[k.nextHolder]; {
+		case !k.holdsScarceSpace(id, low):
+		case k.update(id, func(s *liveness) bool { return s.absence != 0 }):
+			k.cfg.Logger.Info("releasing the deleted files of a suspended session, because their space is needed", "session", id)
+			_, err := k.log.Propose(ctx, cfs.Op{Kind: cfs.OpReplay, Sess: id, Flags: uint32(cfs.ReplayRelease)})
+			errs = append(errs, err)
+		default:
 			reasons[id] = "the space of its deleted files is needed"
 		}
 	}
-	return k.end(ctx, reasons)
+	return errors.Join(append(errs, k.end(ctx, reasons))...)
 }
 
 // noteOverdue records for the status which sessions hold up a recall.

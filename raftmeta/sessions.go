@@ -1,6 +1,7 @@
 package raftmeta
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -23,11 +24,13 @@ func (ls *leaderState) loadSessions(r fsm.Reader, open []fsm.Session) error {
 		}
 	}
 	ls.keys = auth.NewSessionKeys(open)
-	ls.ledger = newLedger(writers, (&spaceSurvey{ls: ls}).measure, ls.sessions.isOpen)
+	ls.ledger = newLedger(writers, (&spaceSurvey{ls: ls}).measure, ls.sessions.keepsReservation)
 	ls.meter = newSpaceMeter(ls.ledger.remeasure, func() error { return ls.host.NotLeader("measure free space") })
 	ls.leases.isBackground = ls.sessions.isRestriper
 	ls.sessions = sessionKeeper{log: ls.host, cfg: ls.cfg, leases: ls.leases, ledger: ls.ledger}
-	return ls.sessions.load(r, open)
+	ls.replays = replayKeeper{log: ls.host, logger: ls.cfg.Logger, sessions: &ls.sessions.sessionTable, leases: ls.leases}
+	err := ls.sessions.load(r, open)
+	return cmp.Or(err, ls.replays.load(r, writers...))
 }
 
 // isService reports whether a session is a server's restriper or replicator, which has no open

@@ -33,6 +33,11 @@ type liveness struct {
 	late      bool // it had timed out in the previous round
 	suspended bool // the replicated state says so, or may be about to
 	fenced    bool // it is being ended, so its heartbeats are refused
+	// unreserved is set if others have needed the reserved space of a suspended session.
+	unreserved bool
+	// replays is set if its client can replay after an absence, and absence is the current one or 0.
+	replays bool
+	absence uint64
 	// settledBelow is a sequence number below which no command can have an effect any more.
 	settledBelow uint64
 
@@ -92,6 +97,15 @@ func (t *sessionTable) filter(fn func(cfs.SessionID, *liveness) bool) (ids []cfs
 
 func (t *sessionTable) isOpen(id cfs.SessionID) bool {
 	return t.update(id, func(*liveness) bool { return true })
+}
+
+// keepsReservation reports whether the space that a session has reserved still counts.
+func (t *sessionTable) keepsReservation(id cfs.SessionID) bool {
+	return t.update(id, func(s *liveness) bool { return !s.suspended || !s.unreserved })
+}
+
+func (t *sessionTable) isService(id cfs.SessionID) bool {
+	return t.update(id, func(s *liveness) bool { return isService(s.name) })
 }
 
 func (t *sessionTable) isRestriper(id cfs.SessionID) bool {

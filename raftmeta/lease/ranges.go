@@ -59,7 +59,8 @@ func (r *Ranges) add(s *session, i cfs.Ino, p stride.Pattern) {
 // nothing is left. c must be a change of the file's Attr key that may be proposed.
 func (r *Ranges) Grant(c *Change, i cfs.Ino, p stride.Pattern, now time.Duration) (end uint64) {
 	s, key := r.t.sessions[c.session], Key{Kind: Range, Ino: i}
-	if s == nil || s.recalls[key] != nil { // The answer to the recall would end the new lease too.
+	// The answer to a recall would end the new lease too.
+	if s == nil || s.absent || s.recalls[key] != nil {
 		return 0
 	}
 	free := r.unclaimed(s, i, p)

@@ -52,6 +52,8 @@ type Wait struct {
 	Unsynced bool
 	// Background marks a wait that is no reason to end a silent session.
 	Background bool
+	// Late marks the wait of a command that replays after an absence.
+	Late bool
 
 	recalls []*Recall
 	made    []*Recall // from which it has holds
@@ -287,9 +289,9 @@ func (t *Table) Cancel(w *Wait) {
 }
 
 // Recall makes w wait for what the owner of an inode is to do about its exclusive lease: k is
-// Report or Exclusive. There is nothing to wait for where the owner is gone.
+// Report or Exclusive. There is nothing to wait for where the owner is gone or absent.
 func (t *Table) Recall(w *Wait, owner cfs.SessionID, k Kind, i cfs.Ino, now time.Duration) {
-	if s := t.sessions[owner]; s != nil {
+	if s := t.sessions[owner]; s != nil && !s.absent {
 		t.recall(s, Key{Kind: k, Ino: i}, w, now)
 	}
 }

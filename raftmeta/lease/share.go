@@ -34,6 +34,9 @@ func (t *Table) share(w *Wait, id cfs.SessionID, i cfs.Ino, now time.Duration) (
 		w.probe = probe{active: true, size: max(1, 2*last.size), rounds: last.rounds + 1}
 		o.tellSome(aware, w.probe.size)
 	}
+	for _, s := range o.silent { // last, because it reorders the holders
+		t.takeBack(s, i, o.writes)
+	}
 	w.probe.reader = !o.writes
 	return w.probe.active
 }
@@ -61,6 +64,7 @@ type opener struct {
 	e      *entry // nil if no session is known to have the inode open
 	writes bool
 	now    time.Duration
+	silent []*session // absent ones that it has passed over
 }
 
 // holders returns the holders that must be asked, and those that only probes ask.
@@ -152,6 +156,9 @@ func (o *opener) tellBroad() {
 func (o *opener) tell(s *session) {
 	t := o.t
 	switch flush := o.writes && (t.writes(s.id, o.e) || t.unattached[s.id] != nil); {
+	case s.absent && s.suspended:
+		o.silent = append(o.silent, s)
+	case s.absent && o.w.Late: // The two replays would wait for each other.
 	case flush || !s.expired(o.now):
 		t.recall(s, shareKey(o.ino, flush), o.w, o.now)
 	default:

@@ -48,6 +48,45 @@ func (t *Table) Suspend(id cfs.SessionID, written []cfs.Ino, complete bool) {
 	}
 }
 
+// SetAbsent records whether a session has an absence, as of a suspension or of its end. While it
+// has, the state machine checks what it has buffered, so no request waits for that: it has no
+// exclusive or range lease, and counts as a writer only of what it opens or reports afterwards.
+func (t *Table) SetAbsent(id cfs.SessionID, absent bool) {
+	s := t.sessions[id]
+	if s == nil {
+		return
+	}
+	if s.absent = absent; !absent {
+		return
+	}
+	for i := range s.ranged {
+		t.Ranges.Return(id, i)
+	}
+	t.setBroad(s, t.broad.has(s), false)
+	for _, h := range s.opens {
+		t.setOpen(h, false, unaware)
+	}
+	for r := s.first; r != nil; {
+		later := r.later
+		if r.Key.Kind == Share {
+			t.takeBack(s, r.Key.Ino, r.Key.Flush)
+		}
+		if !r.lapses() {
+			t.done(r)
+		}
+		r = later
+	}
+	t.audit()
+}
+
+// takeBack handles an open of a file that an absent session may have open. A writer need not share
+// the file with a client that may never return.
+func (t *Table) takeBack(s *session, i cfs.Ino, byWriter bool) {
+	if h := s.opens[t.keys[Key{Kind: Open, Ino: i}]]; h != nil && byWriter {
+		t.drop(h)
+	}
+}
+
 // SkipSyncs lets the waits for a session's Sync end without an answer.
 func (t *Table) SkipSyncs(id cfs.SessionID) {
 	for r := range t.awaited(id) {

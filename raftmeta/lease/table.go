@@ -121,6 +121,7 @@ type session struct {
 	// snapshotLeases counts its leases on the inodes of each snapshot, by slot.
 	snapshotLeases map[uint16]int
 	suspended      bool // see Suspend
+	absent         bool // see SetAbsent
 	openList       openList
 	lazyTimes      bool
 }
