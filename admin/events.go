@@ -25,6 +25,8 @@ type Event struct {
 	// Dir is the directory that a command applied to. Path is its present path, if that was found.
 	Dir  cfs.Ino `json:"dir,omitempty"`
 	Path string  `json:"path,omitempty"`
+	// Summary is set if Text names files. It is Text without them.
+	Summary string `json:"-"`
 }
 
 // EventFilter selects events. The zero value selects all.
@@ -84,7 +86,7 @@ func (f EventFilter) merge(replies map[cfs.NodeID]*wirepb.MonitorReply) []Event 
 		for _, e := range r.Events {
 			at := time.Unix(0, e.TimeNs).UTC()
 			if (len(f.Kinds) == 0 || slices.Contains(f.Kinds, e.Kind)) && (f.Since == 0 || time.Since(at) <= f.Since) {
-				events = append(events, Event{Time: at, Node: cfs.NodeID(e.Node), Kind: e.Kind, Text: e.Text, Caller: e.Caller, Dir: cfs.Ino(e.Dir)})
+				events = append(events, Event{Time: at, Node: cfs.NodeID(e.Node), Kind: e.Kind, Text: e.Text, Caller: e.Caller, Dir: cfs.Ino(e.Dir), Summary: e.Summary})
 			}
 		}
 	}

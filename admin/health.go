@@ -89,6 +89,7 @@ func (v *survey) health() Health {
 	h.limit("nodes", func() { h.checkNodes(v, inOutage) })
 	h.limit("metadata replicas", func() { h.checkReplicas(v) })
 	h.limit("links and clients", func() { h.checkLinks(v) })
+	h.limit("clients with losses", func() { h.checkLosses(v) })
 	h.limit("fault injection", func() { h.checkFaultInjection(v) })
 	h.checkDevices(v)
 	h.checkJobSpace(v.State)

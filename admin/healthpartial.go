@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/printable"
+	"github.com/claudefs/claudefs/wire"
 )
 
 // checkReplicas reports the voters that are up, but that the cluster cannot count on.
@@ -55,6 +56,15 @@ func (h *Health) checkLinks(v *survey) {
 		if f.OverdueIno != 0 {
 			h.warn(stepSlowClient(f.Session), "%s is holding up a recall of inode %d", client, f.OverdueIno)
 		}
+	}
+}
+
+// checkLosses warns of the clients that have recently lost changes.
+func (h *Health) checkLosses(v *survey) {
+	for _, l := range v.Reply.Losses {
+		text, summary := wire.DescribeLoss(string(l.Client), l)
+		h.warn(stepLoss, "%s", text)
+		h.Reasons[len(h.Reasons)-1].Summary = summary
 	}
 }
 

@@ -96,6 +96,8 @@ func stepReplication(s *ReplicationStatus) string {
 	return strings.ToUpper(s.NextStep[:1]) + s.NextStep[1:] + "."
 }
 
+const stepLoss = "That client's log lists every file. Compare its recovery files with the current ones, or run the job again. This warning ends after an hour."
+
 func stepSlowClient(session uint64) string {
 	return fmt.Sprintf(`Check that client's log. "cfs admin session expire %d" ends the wait, but the client loses its uncommitted data.`, session)
 }

@@ -154,7 +154,7 @@ func (wb *writeBehind) mayAcquire(ctx context.Context, op *cfs.Op) (acquire, sli
 	}
 	free, again := wb.policy.noteChange(dir, wb.leases.Now())
 	if wb.policy.isShared(dir, wb.leases.Now()) {
-		return !wb.cfg.LazyDirTimes, true
+		return !wb.cfg.LazyDirTimes && !op.Claim, true // Claims are not buffered in it.
 	}
 	removed, _ := wb.cache.Listed(dir, op.Name, wb.leases.State().LeaseGen, false)
 	return free && (wb.local.hasListing(dir) || again && (op.Kind == cfs.OpUnlink && removed != 0 || wb.changesAlone(dir) && wb.loadListing(ctx, dir))), false

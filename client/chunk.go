@@ -33,6 +33,8 @@ type chunk struct {
 	// tentative marks an append that competes with other clients. Its offset may still change, so
 	// reads and stat ignore it, and its write waits for the commit.
 	tentative bool
+	appended  bool // all of its bytes were written with O_APPEND
+	awaited   bool // its writes wait for the commit; see cfs.WriteAwaited
 
 	ranged   bool   // it was written under a range lease
 	reserved uint64 // bytes of the session's credit

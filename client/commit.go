@@ -77,11 +77,14 @@ func (n *inode) nextCommitLocked() *commit {
 func (n *inode) writeOpLocked(chunks []*chunk) cfs.Op {
 	op := cfs.Op{Kind: cfs.OpWrite, Ino: n.ino, Exclusive: chunks[0].atEnd}
 	op.Attr.MtimeNS = n.dirty.wroteNS // The last write may have gone into an earlier chunk.
-	if s := n.state.State(); s == coherence.Shared || s == coherence.Ranged {
+	if n.isSharedLocked() {
 		op.Mask = cfs.SetCtime // Another client may have raised it beyond wroteNS.
 	}
 	if chunks[0].ranged {
 		op.Flags = cfs.WriteRanged
+	}
+	if !slices.ContainsFunc(chunks, func(k *chunk) bool { return !k.awaited }) {
+		op.Flags |= cfs.WriteAwaited
 	}
 	for _, k := range chunks {
 		op.Extents = append(op.Extents, k.extents...)
@@ -260,6 +263,10 @@ func commitSplit(op cfs.Op, send func(...cfs.Op) ([]cfs.Result, error)) ([]cfs.R
 
 // doneLocked removes what a commit has completed or lost, and prepares the rest for a retry.
 func (n *inode) doneLocked(w *commit, err error) {
+	if errors.Is(err, cfs.Superseded) {
+		n.supersededLocked(w, err)
+		return
+	}
 	d := &n.dirty
 	n.chunksDoneLocked(w.chunks, err)
 	switch {

@@ -33,7 +33,8 @@ type leaseReturn struct {
 
 // adopt records the exclusive lease that a reply has granted. It does nothing if a recall has
 // arrived since g or, unless isNew is set, the lease has been returned.
-func (e *exclusiveLeases) adopt(s *session.Session, a *cfs.Attr, parent cfs.Ino, g metacache.Grant, isNew bool) {
+func (e *exclusiveLeases) adopt(s *session.Session, r *cfs.Result, parent cfs.Ino, g metacache.Grant, isNew bool) {
+	a := &r.Attr
 	if a.Owner != s.ID || e.sessions.Current() != s || !a.IsDir() && !a.IsRegular() {
 		return
 	}
@@ -41,14 +42,18 @@ func (e *exclusiveLeases) adopt(s *session.Session, a *cfs.Attr, parent cfs.Ino,
 	defer unlock()
 	// After a new session starts, the leases in the table are dropped. The lock orders this with
 	// that.
-	if e.sessions.Current() != s || e.cache.RevokedSince(a.Ino, g, isNew) {
+	if e.sessions.Current() != s || s.Absence() != 0 || e.cache.RevokedSince(a.Ino, g, isNew) {
 		return
 	}
 	n := e.inodes.getLocked(m, a.Ino)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.observeLocked(*a)
-	if !n.state.Grant(e.describe(s, a.IsDir(), parent), time.Now()) {
+	lease := e.describe(s, a.IsDir(), parent)
+	if r.Session != 0 {
+		lease.RivalUntil = time.Now().Add(cfs.ContestTime)
+	}
+	if !n.state.Grant(lease, time.Now()) {
 		return
 	}
 	e.countHeld()

@@ -38,6 +38,8 @@ func (n *inode) fencedLocked(o Origin, s *session.Session) error {
 		return cfs.Errorf("write", cfs.NoSession, "the file's locks were lost with the session: close and reopen it")
 	case o.Deferred && o.Opened.Before(s.ReplacedAt):
 		return cfs.Errorf("write back", cfs.NoSession, "the session expired while the file was open: close and reopen it")
+	case o.Deferred && o.Opened.Before(n.supersededAt):
+		return cfs.Errorf("write back", cfs.Superseded, "another client changed the file while this one was cut off: close and reopen it")
 	}
 	return nil
 }

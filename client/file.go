@@ -145,7 +145,7 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 		}
 	case f.flags&(unix.O_SYNC|unix.O_DSYNC) != 0:
 		err = f.Sync(ctx)
-	case at.tentative || !at.ranged && !f.n.mayBuffer(ctx) || !f.n.isRecorded():
+	case at.tentative || !at.ranged && !f.n.mayBuffer(ctx) || at.awaited || !f.n.isRecorded():
 		if err = f.n.sync(ctx); err == nil {
 			err = f.checkError(ctx, true)
 		}

@@ -117,7 +117,7 @@ func (n *inode) removeChunksLocked(which func(*chunk) bool, err error) {
 			return false
 		}
 		if err != nil && !n.gone && !n.c.meansDeleted(err) {
-			n.c.salvage.add(k.sess.ID, n.ino, k.off, k.data(), err)
+			n.c.salvage.add(n.ino, k.off, k.data(), err)
 		}
 		if k.state == chunkSealed || k.state == chunkCommitting {
 			k.state = chunkDropped // Its put or commit has the slab.

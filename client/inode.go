@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/semaphore"
 
@@ -52,6 +53,8 @@ type inode struct {
 	allocation allocation
 	queued     queuedState
 	volumeSeen volumeSeen
+	// supersededAt is when the client returned from an absence in which another changed the file.
+	supersededAt time.Time
 	// rangeRequests is held across the requests that get and return range leases, with no other lock.
 	rangeRequests ctxsync.Mutex
 }

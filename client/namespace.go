@@ -165,7 +165,7 @@ func (c *Client) change(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Attr
 // link to target. If exclusive is false, it returns an existing regular file unchanged.
 func (c *Client) Create(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, mode, rdev uint32, target string, exclusive bool) (cfs.Attr, error) {
 	op := cfs.Op{Kind: cfs.OpCreate, Dir: dir, Name: name, Exclusive: exclusive, Flags: cred.Umask, Lease: c.exclusive.mayHold(mode),
-		Attr: cfs.Attr{Mode: mode, UID: cred.UID, GID: cred.GID, Rdev: rdev}}
+		Claim: exclusive && c.claims(ctx), Attr: cfs.Attr{Mode: mode, UID: cred.UID, GID: cred.GID, Rdev: rdev}}
 	if target != "" {
 		op.Value = []byte(target)
 	}
@@ -175,13 +175,24 @@ func (c *Client) Create(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name st
 	return c.commitCreate(ctx, cred, op)
 }
 
+// Unclaimed is the key of a context whose value is true for an exclusive Create that stands for an
+// open without O_EXCL. Other calls that need a free name claim it, as for a lock file. A claim is
+// committed at once in a directory that other clients change, and a client that was cut off
+// replays nothing if another has broken one.
+type Unclaimed struct{}
+
+// claims returns cfs.Op.Claim for a call that needs a free name.
+func (c *Client) claims(ctx context.Context) bool {
+	return c.maps.Current().Level >= cfs.LevelReplay && ctx.Value(Unclaimed{}) != true
+}
+
 // CreateWithTimes creates a regular file under a name that must not exist, and sets its access and
 // modification times in the same command. Below cfs.LevelObjects the times are ignored.
 func (c *Client) CreateWithTimes(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, mode uint32, atimeNS, mtimeNS int64) (cfs.Attr, error) {
 	mode = cfs.ModeRegular | mode&cfs.ModePerm
 	return c.commitCreate(ctx, cred, cfs.Op{
 		Kind: cfs.OpCreate, Dir: dir, Name: name, Exclusive: true, Flags: cred.Umask, Lease: c.exclusive.mayHold(mode),
-		Mask: cfs.SetAtime | cfs.SetMtime,
+		Mask: cfs.SetAtime | cfs.SetMtime, Claim: c.claims(ctx),
 		Attr: cfs.Attr{Mode: mode, UID: cred.UID, GID: cred.GID, AtimeNS: atimeNS, MtimeNS: mtimeNS},
 	})
 }
@@ -190,9 +201,11 @@ func (c *Client) CreateWithTimes(ctx context.Context, cred cfs.Cred, dir cfs.Ino
 func (c *Client) commitCreate(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Attr, error) {
 	s := c.sessions.Current()
 	g := c.local.grant(s)
-	a, err := c.entryOp(ctx, cred, op)
+	a, created, err := c.entryOp(ctx, cred, op)
 	if err == nil {
-		c.exclusive.adopt(s, &a, op.Dir, g, op.Exclusive)
+		if created { // Others may have ignored an older lease during an absence.
+			c.exclusive.adopt(s, &cfs.Result{Attr: a}, op.Dir, g, op.Exclusive)
+		}
 		if c.hasQuotas() {
 			c.budgets.spend(account{a.Volume, c.ownersIn(&a)}, cfs.Room{Inodes: 1})
 		}
@@ -220,7 +233,7 @@ func (c *Client) Link(ctx context.Context, cred cfs.Cred, i, dir cfs.Ino, name s
 			return cfs.Attr{}, err
 		}
 	}
-	a, err := c.entryOp(ctx, cred, cfs.Op{Kind: cfs.OpLink, Ino: i, Dir: dir, Name: name})
+	a, _, err := c.entryOp(ctx, cred, cfs.Op{Kind: cfs.OpLink, Ino: i, Dir: dir, Name: name, Claim: c.claims(ctx)})
 	if err == nil && nameless {
 		n.linked()
 	}
@@ -261,17 +274,19 @@ func (c *Client) resize(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Attr
 	}
 }
 
-// entryOp carries out an operation that gives a directory a name.
-func (c *Client) entryOp(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Attr, error) {
+// entryOp executes an operation that adds a name to a directory. added is false if a create has
+// found an existing file.
+func (c *Client) entryOp(ctx context.Context, cred cfs.Cred, op cfs.Op) (a cfs.Attr, added bool, err error) {
 	before := c.inodes.find(op.Ino)
 	res, err := c.doNaming(ctx, cred, op)
 	if err != nil {
-		return cfs.Attr{}, err
+		return a, false, err
 	}
 	if n := c.inodes.find(op.Dir); n != nil {
 		n.touch()
 	}
-	return c.overlay(ctx, res.Attr, before)
+	a, err = c.overlay(ctx, res.Attr, before)
+	return a, op.Exclusive || res.DirWas != 0, err
 }
 
 // doNaming executes a change of a directory's entries, followed by the operations in then, as one
@@ -290,8 +305,8 @@ func (c *Client) doNaming(ctx context.Context, cred cfs.Cred, op cfs.Op, then ..
 	}
 	c.writeBehind.policy.noteResult(&res[0])
 	if acquire {
-		dir := &res[len(res)-1].Attr
-		if slice && dir.Owner == s.ID { // The leader has not checked the lease of the listing.
+		dir := &res[len(res)-1]
+		if slice && dir.Attr.Owner == s.ID { // The leader has not checked the lease of the listing.
 			c.cache.RecallListing(op.Dir)
 		}
 		c.exclusive.adopt(s, dir, 0, g, false)
@@ -323,7 +338,8 @@ func (c *Client) removal(ctx context.Context, cred cfs.Cred, op cfs.Op) error {
 
 // Rename moves a name; flags are RENAME_NOREPLACE or RENAME_EXCHANGE.
 func (c *Client) Rename(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, newDir cfs.Ino, newName string, flags uint32) error {
-	return c.rename(ctx, cred, cfs.Op{Kind: cfs.OpRename, Dir: dir, Name: name, NewDir: newDir, NewName: newName, Flags: flags})
+	claim := flags&cfs.RenameNoreplace != 0 && c.claims(ctx)
+	return c.rename(ctx, cred, cfs.Op{Kind: cfs.OpRename, Dir: dir, Name: name, NewDir: newDir, NewName: newName, Flags: flags, Claim: claim})
 }
 
 // RenameIf is like Rename without flags, but returns cfs.Conflict unless the new name currently

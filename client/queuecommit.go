@@ -1,6 +1,7 @@
 package client
 
 import (
+	"errors"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -38,7 +39,9 @@ func (c *Client) sendBatch(b *commitqueue.Batch) {
 		case *commit:
 			v.dequeued(res, leased, err)
 		case *queuedOp:
-			if err != nil {
+			if errors.Is(err, cfs.Stale) && v.Victim != 0 { // Another client has removed it too.
+				c.writeBehind.dequeue(v, &cfs.Result{})
+			} else if err != nil {
 				c.writeBehind.failed(v, err)
 			} else {
 				c.writeBehind.committed(v, &res[0], g, leased)
@@ -77,6 +80,11 @@ func (c *Client) submitBatch(b *commitqueue.Batch) (*cfs.Reply, error) {
 func (wb *writeBehind) committed(p *queuedOp, r *cfs.Result, g metacache.Grant, leased bool) {
 	op := &p.Ops[0]
 	wb.cache.ApplyCommitted(op, r, g.If(leased), g.LeaseGen)
+	wb.dequeue(p, r)
+}
+
+// dequeue removes the effects of an operation that has its result.
+func (wb *writeBehind) dequeue(p *queuedOp, r *cfs.Result) {
 	for _, on := range p.effects {
 		if n := on.n; n != nil {
 			n.mu.Lock()
@@ -90,19 +98,14 @@ func (wb *writeBehind) committed(p *queuedOp, r *cfs.Result, g metacache.Grant, 
 	}
 	if p.Renamed != 0 {
 		wb.cache.EvictAttr(p.Renamed)
-		wb.noteRenamed(p.Renamed, op.AtNS)
+		wb.noteRenamed(p.Renamed, p.Ops[0].AtNS)
 	}
 }
 
 // failed rolls back an operation that will never be committed, and records the loss.
 func (wb *writeBehind) failed(p *queuedOp, err error) {
 	op := &p.Ops[0]
-	if wb.ctx.Err() == nil {
-		wb.log.Error("a directory change was lost", "dir", uint64(op.Dir), "name", op.Name, "op", op.Kind.String(), "err", err)
-	}
-	if op.Kind == cfs.OpCreate {
-		wb.salvage.noteName(op.Ino, cfs.Link{Dir: op.Dir, Name: op.Name})
-	}
+	wb.salvage.noteChange(op, err)
 	if p.Renamed != 0 {
 		wb.lostNames.add(p.Renamed, err)
 	}
@@ -137,9 +140,10 @@ func (n *inode) queuedOpFailed(on effect, p *queuedOp, err error) {
 	if created {
 		n.dirty.dropPending()
 		n.removeChunksLocked(anyChunk, err)
-		n.gone = true
-	} else {
-		n.errs.recordLoss(err)
+		n.gone, n.queued.neverCreated = true, true
+	} else if n.errs.recordLoss(err); !on.isDir && !n.queued.neverCreated {
+		n.gone, n.errs.muted, n.queued.storeFirst = false, false, false // It keeps its name.
+		n.orphan.Store(false)
 	}
 	if n.dequeuedLocked(on); created || losesLease(err) {
 		n.releaseLeaseLocked(p.Session.ID)

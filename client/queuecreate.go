@@ -68,7 +68,7 @@ func (wb *writeBehind) create(ctx context.Context, cred cfs.Cred, op cfs.Op) (a 
 func (wb *writeBehind) queueCreate(d, n *inode, s *session.Session, cred cfs.Cred, op cfs.Op) (a cfs.Attr, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.mayQueueLocked(s) {
+	if !d.mayQueueLocked(s) || !d.mayQueueClaimLocked(&op) {
 		return a, false
 	}
 	dir := d.overlayLocked()

@@ -49,7 +49,7 @@ func (wb *writeBehind) noteRenamed(i cfs.Ino, at int64) {
 func (wb *writeBehind) lockAndRename(from, to *inode, cred cfs.Cred, op cfs.Op, j cfs.Ino, moved metacache.Entry) (at int64, ok bool) {
 	wb.mu.Lock()
 	defer wb.mu.Unlock()
-	op.Lease, op.Ino = true, j
+	op.Lease, op.Ino, op.Attr.Ino = true, j, moved.Ino
 	m, unlock := wb.inodes.lock(j) // blocks opens
 	defer unlock()
 	from.mu.Lock()
@@ -64,7 +64,7 @@ func (wb *writeBehind) lockAndRename(from, to *inode, cred cfs.Cred, op cfs.Op, 
 // queueRename applies a rename that replaces n, and returns its time, which is after op.AtNS.
 func (wb *writeBehind) queueRename(from, to, n *inode, cred cfs.Cred, op cfs.Op, moved metacache.Entry) (at int64, ok bool) {
 	s := wb.sessions.Current()
-	if !from.mayQueueLocked(s) || !to.mayQueueLocked(s) {
+	if !from.mayQueueLocked(s) || !to.mayQueueLocked(s) || !to.mayQueueClaimLocked(&op) {
 		return 0, false
 	}
 	op.AtNS = changeTime(op.AtNS, from.overlayLocked().CtimeNS, to.overlayLocked().CtimeNS)

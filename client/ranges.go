@@ -134,6 +134,14 @@ func (c *core) serveRangeRecall(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
 	}
 }
 
+// holdsRanges reports whether the cluster lists the client as a holder of range leases.
+func (n *inode) holdsRanges() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	holder, _ := n.state.RangeHolder()
+	return holder != 0
+}
+
 // returnRanges ends the range leases, and the cluster's record of them.
 func (n *inode) returnRanges() {
 	c := n.c

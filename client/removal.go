@@ -38,6 +38,13 @@ func (m *removals) begin(i cfs.Ino) (end func()) {
 	}
 }
 
+// includes reports whether a removal of an inode is in progress.
+func (m *removals) includes(i cfs.Ino) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.set[i]) > 0
+}
+
 // wait waits for the removals of now that may end an inode.
 func (m *removals) wait(ctx context.Context, i cfs.Ino) error {
 	m.mu.Lock()
@@ -65,7 +72,7 @@ func (c *Client) holdTarget(ctx context.Context, op *cfs.Op, dir cfs.Ino, name s
 	if c.openCount() == 0 {
 		over := c.removals.begin(0)
 		if c.openCount() == 0 {
-			return over
+			return c.noteVictim(dir, name, over)
 		}
 		over()
 	}
@@ -91,4 +98,18 @@ func (c *Client) holdTarget(ctx context.Context, op *cfs.Op, dir cfs.Ino, name s
 	over()
 	op.Hold = true
 	return func() { c.release(n) }
+}
+
+// noteVictim also records a removal under the inode that its name is known to resolve to, if that
+// may have uncommitted data. It returns what ends both records.
+func (c *Client) noteVictim(dir cfs.Ino, name string, end func()) func() {
+	i, _ := c.cache.Listed(dir, name, c.leases.State().LeaseGen, c.inodes.holdsLease(dir))
+	if i == 0 || c.inodes.find(i) == nil {
+		return end
+	}
+	endVictim := c.removals.begin(i)
+	return func() {
+		endVictim()
+		end()
+	}
 }

@@ -4,128 +4,103 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/internal/chanlock"
 	"github.com/claudefs/claudefs/internal/ctxtime"
-	"github.com/claudefs/claudefs/internal/hostfs"
 )
 
 const (
-	// Recovery files leave 1/salvageFreeParts of their disk free.
-	salvageFreeParts = 20
-	// salvageDelay collects the losses of one event, so that each file is logged once.
+	// salvageDelay collects the losses of one incident, so that each file is logged once.
 	salvageDelay = 200 * time.Millisecond
-	// maxPathDepth bounds the lookups for one logged path, and pathTimeout their time.
+	// maxPathDepth bounds the lookups for one path, and pathTimeout their time.
 	maxPathDepth = 256
 	pathTimeout  = 5 * time.Second
 )
 
-// salvage saves dirty data that can no longer be committed, and logs the paths of its files.
-//
-// A recovery file has the data at its original offsets. The file of the same name with ".ranges"
-// has a line with the offset and length of each saved range.
+// salvage handles the changes that can no longer be committed. It saves their data in recovery
+// files, logs their paths, and reports them to the cluster.
 type salvage struct {
-	root string // Config.RecoveryDir
-	log  *slog.Logger
+	log *slog.Logger
 	// link returns a committed name of an inode.
-	link  func(context.Context, cfs.Ino) (cfs.Link, bool)
-	added chan struct{}
+	link    func(context.Context, cfs.Ino) (cfs.Link, bool)
+	added   chan struct{}
+	logging chanlock.Mutex // held by logLosses
+	report  lossReport
 
 	mu       sync.Mutex // after inode.mu
-	session  cfs.SessionID
-	dir      string // of that session's files
+	files    recoveryFiles
 	unlogged map[cfs.Ino]lostFile
-	names    map[cfs.Ino]cfs.Link // of inodes whose creation was lost
+	changes  []lostChange // unlogged
+	// names are those by which this client knows inodes that the cluster may not have.
+	names map[cfs.Ino]cfs.Link
 }
 
-// lostFile summarizes the lost data of a file.
+// lostFile summarizes the lost data and attributes of a file.
 type lostFile struct {
 	bytes          int
 	savedAs        string
 	cause, saveErr error
 }
 
-// add saves bytes of a file that were written in a session.
-func (s *salvage) add(session cfs.SessionID, i cfs.Ino, off uint64, data []byte, cause error) {
+// lostChange is a lost change to a directory, or to the entry Name of it.
+type lostChange struct {
+	cfs.Link
+	kind  cfs.OpKind
+	cause error
+}
+
+// begin starts an incident, which gets its own recovery directory.
+func (s *salvage) begin(names map[cfs.Ino]cfs.Link) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.unlogged) == 0 && len(s.changes) == 0 {
+		s.files.dir, s.names = "", nil
+	}
+	for i, l := range names {
+		s.nameLocked(i, l)
+	}
+}
+
+func (s *salvage) nameLocked(i cfs.Ino, name cfs.Link) {
+	if s.names == nil || len(s.names) >= 2*maxExclusive {
+		s.names = map[cfs.Ino]cfs.Link{}
+	}
+	s.names[i] = name
+}
+
+// add saves bytes of a file. Without any, it records that attribute changes are lost.
+func (s *salvage) add(i cfs.Ino, off uint64, data []byte, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.unlogged == nil {
 		s.unlogged = map[cfs.Ino]lostFile{}
 	}
 	lost := s.unlogged[i]
-	path, err := s.saveLocked(session, i, off, data)
-	s.unlogged[i] = lostFile{lost.bytes + len(data), path, cause, cmp.Or(lost.saveErr, err)}
+	if lost.cause = cause; len(data) > 0 {
+		path, err := s.files.save(i, off, data)
+		lost = lostFile{lost.bytes + len(data), cmp.Or(path, lost.savedAs), cause, cmp.Or(lost.saveErr, err)}
+	}
+	s.unlogged[i] = lost
 	ctxsync.Signal(s.added)
 }
 
-func (s *salvage) saveLocked(session cfs.SessionID, i cfs.Ino, off uint64, data []byte) (path string, err error) {
-	if s.root == "" {
-		return "", errors.New("no recovery directory is set")
-	}
-	if _, err := hostfs.Lstat(s.dir); err != nil || session > s.session {
-		if err := hostfs.MkdirAll(s.root, 0o700); err != nil {
-			return "", err
-		}
-		// A new directory is private even if the root is not.
-		dir := filepath.Join(s.root, time.Now().UTC().Format("2006-01-02T150405.000000000Z"))
-		if err := hostfs.Mkdir(dir, 0o700); err != nil {
-			return "", err
-		}
-		s.session, s.dir = session, dir
-	}
-	if free, total, err := hostfs.Space(s.dir); err != nil || free < total/salvageFreeParts+uint64(len(data)) {
-		return "", cmp.Or(err, fmt.Errorf("the disk of %s is nearly full", s.root))
-	}
-	path = filepath.Join(s.dir, fmt.Sprint(uint64(i)))
-	if err := writeAt(path, int64(off), data); err != nil {
-		return "", err
-	}
-	var end int64
-	if info, err := hostfs.Stat(path + ".ranges"); err == nil {
-		end = info.Size()
-	}
-	return path, writeAt(path+".ranges", end, fmt.Appendln(nil, off, len(data)))
-}
-
-func writeAt(path string, off int64, data []byte) error {
-	f, err := hostfs.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt(data, off)
-	return errors.Join(err, f.Close())
-}
-
-func syncAll(paths ...string) error {
-	for _, path := range paths {
-		f, err := hostfs.Open(path)
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(f.Sync(), f.Close()); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// noteName records the name of an inode that the cluster will never know.
-func (s *salvage) noteName(i cfs.Ino, name cfs.Link) {
+// noteChange records a queued operation that will never be committed.
+func (s *salvage) noteChange(op *cfs.Op, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.names == nil || len(s.names) >= maxExclusive {
-		s.names = map[cfs.Ino]cfs.Link{}
+	at := cfs.Link{Dir: cmp.Or(op.NewDir, op.Dir, op.Ino), Name: cmp.Or(op.NewName, op.Name)}
+	if _, known := s.names[op.Ino]; op.Kind == cfs.OpCreate && !known {
+		s.nameLocked(op.Ino, at)
 	}
-	s.names[i] = name
+	s.changes = append(s.changes, lostChange{at, op.Kind, cause})
+	ctxsync.Signal(s.added)
 }
 
 // run logs losses until ctx ends.
@@ -142,53 +117,93 @@ func (s *salvage) run(ctx context.Context) {
 }
 
 func (s *salvage) logLosses(ctx context.Context) {
+	s.logging.Lock()
+	defer s.logging.Unlock()
 	s.mu.Lock()
-	losses := s.unlogged
-	s.unlogged = nil
+	files, changes := s.unlogged, s.changes
+	s.unlogged, s.changes = nil, nil
+	paths := pathFinder{link: s.link, known: maps.Clone(s.names)}
 	s.mu.Unlock()
-	for _, i := range slices.Sorted(maps.Keys(losses)) {
-		lost := losses[i]
-		log := s.log.With("path", s.path(ctx, i), "bytes", lost.bytes, "err", lost.cause)
-		if lost.saveErr == nil {
-			lost.saveErr = syncAll(lost.savedAs, lost.savedAs+".ranges", filepath.Dir(lost.savedAs), s.root)
-		}
-		if lost.saveErr != nil {
-			log.Error("uncommitted data was lost", "not_saved", lost.saveErr)
-		} else {
-			log.Error("uncommitted data was moved to a recovery file", "recovery_file", lost.savedAs)
-		}
+	var losses []reportedLoss
+	for _, i := range slices.Sorted(maps.Keys(files)) {
+		losses = append(losses, s.logFile(i, files[i], paths.path(ctx, i)))
 	}
+	for _, c := range changes {
+		path := paths.path(ctx, c.Dir)
+		if c.Name != "" {
+			path += "/" + c.Name
+		}
+		s.log.Error("a directory change was lost", "path", cmp.Or(path, "/"), "op", c.kind.String(), "err", c.cause)
+		losses = append(losses, reportedLoss{path: cmp.Or(path, "/"), cause: c.cause})
+	}
+	s.report.add(losses)
 }
 
-// path returns an inode's path in the cluster. An inode number replaces an unknown part.
-func (s *salvage) path(ctx context.Context, i cfs.Ino) (path string) {
+func (s *salvage) logFile(i cfs.Ino, lost lostFile, path string) reportedLoss {
+	log := s.log.With("path", path, "bytes", lost.bytes, "err", lost.cause)
+	if lost.savedAs != "" {
+		s.mu.Lock()
+		lost.savedAs = s.files.place(i, lost.savedAs, path)
+		s.mu.Unlock()
+		lost.saveErr = cmp.Or(lost.saveErr, syncRecoveryFile(s.files.root, lost.savedAs))
+	}
+	switch {
+	case lost.bytes == 0:
+		log.Error("uncommitted attribute changes were lost")
+	case lost.saveErr != nil:
+		log.Error("uncommitted data was lost", "not_saved", lost.saveErr)
+	default:
+		log.Error("uncommitted data was moved to a recovery file", "recovery_file", lost.savedAs)
+		return reportedLoss{path, lost.cause, s.files.root}
+	}
+	return reportedLoss{path: path, cause: lost.cause}
+}
+
+// path returns an inode's path; see pathFinder.
+func (s *salvage) path(ctx context.Context, i cfs.Ino) string {
+	return (&pathFinder{link: s.link}).path(ctx, i)
+}
+
+// pathFinder finds the paths of inodes in the cluster, and asks for each name once.
+type pathFinder struct {
+	link  func(context.Context, cfs.Ino) (cfs.Link, bool)
+	known map[cfs.Ino]cfs.Link
+	// unreachable is set after a timeout, so that thousands of files do not each wait for one.
+	unreachable bool
+}
+
+// path is empty for the root. An inode number replaces an unknown start.
+func (p *pathFinder) path(ctx context.Context, i cfs.Ino) (path string) {
 	ctx, cancel := context.WithTimeout(ctx, pathTimeout)
 	defer cancel()
+	if p.known == nil {
+		p.known = map[cfs.Ino]cfs.Link{}
+	}
 	for depth := 0; i != cfs.RootIno; depth++ {
-		s.mu.Lock()
-		link, ok := s.names[i]
-		s.mu.Unlock()
-		if !ok {
-			link, ok = s.link(ctx, i)
+		link, ok := p.known[i]
+		if !ok && !p.unreachable {
+			link, ok = p.link(ctx, i)
+			p.unreachable = ctx.Err() != nil
 		}
 		if !ok || depth == maxPathDepth {
-			return fmt.Sprintf("(inode %d)%s", uint64(i), path)
+			return numberedName(i) + path
 		}
+		p.known[i] = link
 		i, path = link.Dir, "/"+link.Name+path
 	}
 	return path
 }
 
-// salvageRefused saves a write that the application has seen succeed, if it was refused because the
-// session was lost. WritesLost reports it from then on.
+// salvageRefused saves a write that the application has seen succeed, if it was refused because it
+// is older than another client's. WritesLost reports it from then on.
 func (n *inode) salvageRefused(from Origin, data []byte, off uint64, err error) {
-	if !from.Deferred || !errors.Is(err, cfs.NoSession) {
+	if !from.Deferred || !errors.Is(err, cfs.NoSession) && !errors.Is(err, cfs.Superseded) {
 		return
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.errs.lost = loss{time.Now(), err}
-	n.c.salvage.add(n.c.sessions.Current().Replaced, n.ino, off, data, err)
+	n.c.salvage.add(n.ino, off, data, err)
 }
 
 // firstLink returns one name of an inode, if the leader tells it.

@@ -13,9 +13,15 @@ import (
 // sessionHooks connects the session to the caches and the inodes.
 func (c *Client) sessionHooks() session.Hooks {
 	return session.Hooks{
-		Report: c.report, Recall: c.recall, Expiring: c.locksLost, FreeSpace: c.freeSpace,
+		Report: c.report, Recall: c.recall, FreeSpace: c.freeSpace,
+		Returned: c.replay.begin, Present: c.cache.RevokeGrants, Claims: func() []uint64 { return c.queue.ClaimIDs() },
+		Reported:   func(req *wirepb.Heartbeat) { c.salvage.report.delivered(req.Loss) },
 		Syncing:    func() { c.syncing.set(syncGrace) },
 		EpochEnded: func() { c.frontEnd.invalidate(Observer.ForgetAll) },
+		Expiring: func(old *session.Session) {
+			c.salvage.begin(c.lastLinks(c.inodes.all()))
+			c.locksLost(old)
+		},
 		Expired: func(old *session.Session) {
 			for _, n := range c.inodes.all() { // first, because the observer may block
 				n.abandon(old, cfs.E("commit", cfs.NoSession, nil))
@@ -34,6 +40,7 @@ func (c *Client) report(req *wirepb.Heartbeat, withOpens bool) {
 	}
 	req.LazyDirTimes, req.Activity, req.Overtaking = c.cfg.LazyDirTimes, c.stats.activity.report(), c.overtaking.isSet()
 	c.recording.heartbeat(&c.core, req)
+	req.Loss = c.salvage.report.next(withOpens)
 	if req.Unreachable = c.stripes.Unreachable(); withOpens {
 		opens, written := c.inodes.opens()
 		req.Opens, req.Written = opens, uint32(written)

@@ -33,6 +33,11 @@ func (c *Client) Shared(i cfs.Ino) bool { return !c.inodes.has(i, coherence.Cach
 // The leader reveals that only of clients that open the file after a writer here.
 func (c *Client) SharedWithWriter(i cfs.Ino) bool { return !c.inodes.has(i, coherence.KeepPages) }
 
+func (n *inode) isSharedLocked() bool {
+	s := n.state.State()
+	return s == coherence.Shared || s == coherence.Ranged
+}
+
 // writes reports that an inode is open here for writing.
 func (t *inodeTable) writes(i cfs.Ino) bool {
 	n := t.find(i)

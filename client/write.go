@@ -76,6 +76,7 @@ type spot struct {
 	// ranged is set while range leases cover the write. If it is cleared, the write needs a commit.
 	ranged    bool
 	tentative bool // see chunk.tentative
+	awaited   bool // see chunk.awaited
 	from      Origin
 }
 
@@ -103,6 +104,7 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 	}
 	at.ranged = at.ranged && n.isLeasedLocked(at, len(p)) && d.endsRanged()
 	n.aimLocked(at)
+	at.awaited = at.awaited || at.tentative || n.c.replay.isNew(at.from) || !at.ranged && !at.from.Deferred && n.isSharedLocked()
 	off := at.off
 	var k *chunk
 	if at.moves {
@@ -116,7 +118,7 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 		n.writeBackLocked(anyChunk, false)
 	}
 	// Data of an earlier session is lost with it, so its chunks take no more.
-	fresh := k == nil || k.sess != sess || k.ranged != at.ranged || k.tentative != at.tentative
+	fresh := k == nil || k.sess != sess || k.ranged != at.ranged || k.tentative != at.tentative || k.awaited != at.awaited
 	start, reserved := off, uint64(0)
 	if !fresh {
 		start, reserved = k.off, k.reserved
@@ -135,7 +137,7 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 		return 0, shortage{space: more}, nil
 	}
 	if fresh {
-		k = &chunk{off: off, atEnd: at.moves, tentative: at.tentative, ranged: at.ranged, sess: sess}
+		k = &chunk{off: off, atEnd: at.moves, tentative: at.tentative, ranged: at.ranged, awaited: at.awaited, appended: true, sess: sess}
 		n.appendChunkLocked(k)
 	} else if grows {
 		copy(spare.slab.b, k.data())
@@ -143,7 +145,7 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 	if grows {
 		k.slab, spare.slab = spare.slab, k.slab
 	}
-	k.reserved += more
+	k.reserved, k.appended = k.reserved+more, k.appended && at.atEnd
 	k.fill(p[:took], off)
 	n.allocation.add(off, off+uint64(took))
 	at.off, at.begun = off+uint64(took), true

@@ -62,6 +62,8 @@ type queuedState struct {
 	// crash between them would otherwise leave the file empty.
 	storeFirst bool
 	replaced   bool // that operation is a rename
+	// neverCreated is set if the queued create of the inode has failed.
+	neverCreated bool
 }
 
 // apply makes the changes to a.
@@ -76,6 +78,11 @@ func (m *queuedState) apply(a *cfs.Attr) {
 // mayQueueLocked reports whether session s may change the inode in memory.
 func (n *inode) mayQueueLocked(s *session.Session) bool {
 	return n.state.Lease().Session == s.ID && !n.gone && n.rightsLocked().Has(coherence.BufferNames)
+}
+
+// mayQueueClaimLocked reports whether op may return before its commit, if it is a claim.
+func (n *inode) mayQueueClaimLocked(op *cfs.Op) bool {
+	return !op.Claim || !time.Now().Before(n.state.Lease().RivalUntil)
 }
 
 // entryChangedLocked records a queued change to a directory's entries.

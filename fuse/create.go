@@ -28,6 +28,7 @@ func (fs *fileSystem) Create(cancel <-chan struct{}, in *gofuse.CreateIn, name s
 	}
 	k := entryKey{cfs.Ino(in.NodeId), name}
 	retrying := fs.retries.retrying(r.pid, k)
+	r.unclaimed = in.Flags&syscall.O_EXCL == 0
 	for try := 0; ; try++ {
 		a, err := fs.namespace.Create(r, maker(&in.InHeader, in.Umask), k.dir, name, in.Mode&cfs.ModePerm|cfs.ModeRegular, 0, "", true)
 		switch {

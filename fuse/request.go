@@ -55,6 +55,8 @@ type request struct {
 	trace optrace.Op
 	// origin is set for a write or truncation through a descriptor.
 	origin client.Origin
+	// unclaimed is set for a create without O_EXCL.
+	unclaimed bool
 	// interrupt is closed by go-fuse when the kernel sends INTERRUPT. It is nil if the kernel acts
 	// on its own behalf, and no signal to the thread may end the request.
 	interrupt <-chan struct{}
@@ -164,6 +166,8 @@ func (r *request) Value(key any) any {
 		if !r.origin.Opened.IsZero() {
 			return &r.origin
 		}
+	case client.Unclaimed{}:
+		return r.unclaimed
 	case client.Unheard{}:
 		if r.op == opRelease {
 			return true

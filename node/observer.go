@@ -63,6 +63,10 @@ func (o *observer) Heartbeat(m *wirepb.Heartbeat, from *wire.Peer) {
 	if o.clients.Heartbeat(m, from, time.Now()) {
 		o.history.Add(wire.EventFailure, "client %q removes files before it has stored earlier closed ones, because the cluster is full", from.Name)
 	}
+	if m.Loss != nil && from != nil {
+		text, summary := wire.DescribeLoss(from.Name, m.Loss)
+		o.history.Record(&wirepb.Event{Kind: wire.EventFailure, Text: text, Summary: summary})
+	}
 	switch r := o.clients.Recovery(m); {
 	case r == nil:
 	case r.LostInodes == 0 && r.LostLocks == 0:

@@ -100,6 +100,9 @@ func (fs *FS) Create(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name strin
 		return nil, r, fail("open", cfs.Invalid)
 	}
 	cred = fs.begin(cred)
+	if flags&os.O_EXCL == 0 {
+		ctx = context.WithValue(ctx, client.Unclaimed{}, true)
+	}
 	for try, start := 0, time.Now(); ; try++ {
 		var a cfs.Attr
 		if a, err = fs.newInode(ctx, cred, dir, name, cfs.ModeRegular|mode&cfs.ModePerm, 0, ""); err == nil {

@@ -50,3 +50,17 @@ func (g *Map[K, V]) Recent(k K) (V, bool) {
 
 // RecentLen returns the size of the young generation.
 func (g *Map[K, V]) RecentLen() int { return len(g.young) }
+
+// All yields the entries of both generations, without keeping any longer.
+func (g *Map[K, V]) All(yield func(K, V) bool) {
+	for k, v := range g.young {
+		if !yield(k, v) {
+			return
+		}
+	}
+	for k, v := range g.old {
+		if _, replaced := g.young[k]; !replaced && !yield(k, v) {
+			return
+		}
+	}
+}

@@ -69,6 +69,9 @@ type Lease struct {
 	// Contested is set for a file in a directory that other clients change too. They will probably
 	// want the file, so its lease is returned after its last close.
 	Contested bool
+	// RivalUntil is set for a directory that another client has changed recently. That client may
+	// claim the same names, and would not see this one's claims if it were cut off.
+	RivalUntil time.Time
 }
 
 // Machine is the state of one inode. The zero value is in state Unknown.

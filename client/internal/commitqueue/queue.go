@@ -262,6 +262,25 @@ func (q *Queue) Affects(i cfs.Ino) bool {
 	return q.last[i].any != 0
 }
 
+// ClaimIDs returns the distinct cfs.Op.ClaimIDs of the uncommitted changes, oldest first, and at
+// most cfs.MaxClaimIDs.
+func (q *Queue) ClaimIDs() (ids []uint64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	seen := map[uint64]bool{}
+	for _, e := range q.order {
+		if e.kind != kindChange || e.state == finished || e.err != nil {
+			continue
+		}
+		for _, id := range e.Ops[0].ClaimIDs() {
+			if !seen[id] && len(ids) < cfs.MaxClaimIDs {
+				seen[id], ids = true, append(ids, id)
+			}
+		}
+	}
+	return ids
+}
+
 // anyInode reports whether match returns true for one of the entry's inodes.
 func (e *Entry) anyInode(match func(cfs.Ino) bool) bool {
 	for _, i := range e.Inodes {

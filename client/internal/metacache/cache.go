@@ -29,6 +29,8 @@ type Cache struct {
 	spilled    atomic.Int64 // hashes in listings
 	// abandoned counts the canceled commands that may still take effect.
 	abandoned atomic.Int64
+	// allRevoked is the clock of the last RevokeGrants.
+	allRevoked atomic.Uint64
 	// acquired is the clock of the last RecallNames, by hash of the directory.
 	acquired [acquiredSlots]atomic.Uint64
 	shards   [cacheShards]shard

@@ -45,6 +45,9 @@ func (c *Cache) RecallExclusive(i cfs.Ino) {
 	sl.revoked = c.seq.Add(1)
 }
 
+// RevokeGrants invalidates all grants of exclusive leases that are in flight.
+func (c *Cache) RevokeGrants() { c.allRevoked.Store(c.seq.Add(1)) }
+
 // RecallName invalidates a name, and responses in flight.
 func (c *Cache) RecallName(dir cfs.Ino, name string) {
 	s, sl := c.nameAt(dir, name)
@@ -83,7 +86,7 @@ func (c *Cache) RevokedSince(i cfs.Ino, g Grant, isNew bool) bool {
 	s, sl := c.attrAt(i)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return sl.revoked > g.Clock || !isNew && sl.returned > g.Clock
+	return max(sl.revoked, c.allRevoked.Load()) > g.Clock || !isNew && sl.returned > g.Clock
 }
 
 // NoteEvicted records that an inode is leaving the inode table.

@@ -89,6 +89,11 @@ func (m *Manager) Begin(ctx context.Context, k *Command, s *Session, cred cfs.Cr
 	}
 	k.In = s
 	k.Command = cfs.Command{Session: s.ID, Seq: seq, LowWater: s.seqs.lowest(), Floor: s.stripes.lowest(), Cred: cred, Ops: ops}
+	if s.Absence() != 0 {
+		if id, admitted := s.absence.current(); admitted {
+			k.Absence = id
+		}
+	}
 	s.lastSentNS.Store(time.Now().UnixNano())
 	invariants.Check(k.LowWater <= seq && seq-k.LowWater < MaxOutstanding, "sequence %d, low-water mark %d", seq, k.LowWater)
 	return nil
@@ -98,10 +103,10 @@ func (m *Manager) Begin(ctx context.Context, k *Command, s *Session, cred cfs.Cr
 func (m *Manager) Finish(ctx context.Context, k *Command) (reply *cfs.Reply, unsure bool, err error) {
 	defer func() { <-m.commands }()
 	reply, unsure, err = m.send(ctx, k)
-	for cfs.KindOf(err) == cfs.NoSpace && ctx.Err() == nil && slices.ContainsFunc(k.Ops, cfs.Op.IsWriteBack) {
-		m.logOutage("waiting for disk space for the Raft log", err)
-		ctxtime.Sleep(ctx, MaxBackoff)
-		reply, _, err = m.send(ctx, k)
+	for m.awaitRetry(ctx, k, reply, &err) {
+		var again bool
+		reply, again, err = m.send(ctx, k)
+		unsure = unsure || again
 	}
 	k.In.seqs.settle(k.Seq)
 	if err == nil && reply.Kind != cfs.NoSession { // a refused command raises the floor too
@@ -112,6 +117,21 @@ func (m *Manager) Finish(ctx context.Context, k *Command) (reply *cfs.Reply, uns
 		raise(&k.In.ackedLowWater, k.LowWater)
 	}
 	return reply, unsure, err
+}
+
+// awaitRetry reports whether a command was put off rather than refused, and waits until it can be
+// sent again. It sets *err if that wait fails.
+func (m *Manager) awaitRetry(ctx context.Context, k *Command, reply *cfs.Reply, err *error) bool {
+	switch {
+	case *err == nil && reply.Kind == cfs.Absent:
+		*err = m.awaitAdmission(ctx, k)
+		return *err == nil
+	case cfs.KindOf(*err) == cfs.NoSpace && ctx.Err() == nil && slices.ContainsFunc(k.Ops, cfs.Op.IsWriteBack):
+		m.logOutage("waiting for disk space for the Raft log", *err)
+		ctxtime.Sleep(ctx, MaxBackoff)
+		return true
+	}
+	return false
 }
 
 // send sends a command, or completes the call that was started for it, and checks the reply.

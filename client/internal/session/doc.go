@@ -17,6 +17,9 @@
 // The leader starts a new epoch to revoke all read leases of a session. The lease generation is the
 // client's own count of such events, including the loss of a session.
 //
+// An absence (see cfs.ReplayStep) makes commands wait until the session is admitted, and leaves it
+// without leases until it has replayed.
+//
 // # Invariants
 //
 // Builds with the invariants tag assert that:

@@ -49,6 +49,9 @@ func (m *Manager) Heartbeat() error {
 	req := &wirepb.Heartbeat{Session: uint64(s.ID), MapVersion: m.Maps.Current().Version, Epoch: st.Epoch, Space: s.Space.request()}
 	req.Gateway, req.Demand = m.Gateway.Load(), wire.RateLimitToPB(cfs.RateLimit{Ops: m.Ops.Demand(), Bytes: m.Bytes.Demand()})
 	m.hooks.Report(req, st.Epoch != 0 && s.opensSentIn != st.Epoch)
+	if req.Replays, req.Replay = true, s.absence.request(); req.Replay != nil && !req.Replay.Done {
+		req.Replay.Claims = m.hooks.Claims()
+	}
 	sent := m.Leases.Now() // no later than the attempt that is answered
 	var reply wirepb.HeartbeatReply
 	_, err := m.Call(ctx, wire.OpHeartbeat, req, &reply)
@@ -58,11 +61,13 @@ func (m *Manager) Heartbeat() error {
 	if err != nil {
 		return err
 	}
-	if reply.Epoch == st.Epoch {
+	if m.hooks.Reported(req); reply.Epoch == st.Epoch {
 		s.opensSentIn = st.Epoch
-		m.Leases.renew(st.LeaseGen, sent, time.Duration(reply.LeaseMs)*time.Millisecond)
 	} else {
 		m.noteEpoch(st.LeaseGen, reply.Epoch)
+	}
+	if m.noteAbsence(s, req.Replay, &reply) && reply.Epoch == st.Epoch {
+		m.Leases.renew(st.LeaseGen, sent, time.Duration(reply.LeaseMs)*time.Millisecond)
 	}
 	m.Ops.SetRate(reply.Share.GetOps())
 	m.Bytes.SetRate(reply.Share.GetBytes())
@@ -84,6 +89,9 @@ func (m *Manager) Heartbeat() error {
 // raiseFloor sends a floor that no command has carried for a while. Abandoned and overwritten
 // stripes take space until then.
 func (m *Manager) raiseFloor(s *Session) error {
+	if s.Absence() != 0 { // The command could wait for the heartbeats that it holds up.
+		return nil
+	}
 	if s.stripes.lowest() <= s.ackedFloor.Load() || time.Since(time.Unix(0, s.lastSentNS.Load())) < FloorAfter && !s.Space.blocked() {
 		return nil
 	}

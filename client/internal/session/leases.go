@@ -129,6 +129,16 @@ func (l *Leases) Invalidate() {
 	l.storeLocked(&next)
 }
 
+// expire ends all leases, including the exclusive ones, until the next call of renew.
+func (l *Leases) expire() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	next := *l.state.Load()
+	next.LeaseGen++
+	next.ReadUntil, next.ExclusiveUntil = 0, 1 // 0 would mean that there has been no heartbeat
+	l.storeLocked(&next)
+}
+
 // renew extends the leases from the time at which a confirmed heartbeat was sent.
 func (l *Leases) renew(leaseGen uint64, sent int64, lease time.Duration) {
 	l.mu.Lock()

@@ -24,8 +24,8 @@ type Session struct {
 	opensSentIn uint64
 	// ReplacedAt is when the session replaced one that had expired; zero for the first.
 	ReplacedAt time.Time
-	Replaced   cfs.SessionID // that session, if it was this process's
 	Space      credit
+	absence    absence
 }
 
 // NextStripeID implements stripeio.IDSource.
@@ -65,6 +65,8 @@ func (s *Session) Save() Saved {
 type Hooks struct {
 	// Report adds the unreachable nodes to a heartbeat, and the open inodes if withOpens is set.
 	Report func(req *wirepb.Heartbeat, withOpens bool)
+	// Reported is called when the leader has accepted that heartbeat.
+	Reported func(req *wirepb.Heartbeat)
 	// Syncing is called while the leader prepares a snapshot or a backup.
 	Syncing func()
 	// Recall must not block. It ends with Leases.Acknowledge or Leases.Unclaim, possibly later.
@@ -73,6 +75,12 @@ type Hooks struct {
 	EpochEnded func()
 	// Expiring is called before an expired session is replaced, and Expired afterwards.
 	Expiring, Expired func(old *Session)
+	// Returned is called when the session learns of an absence, and must not wait for the cluster. It
+	// starts the replay, which ends with Manager.Replayed. Present is called after the absence.
+	Returned func(s *Session, absence uint64)
+	Present  func()
+	// Claims returns the cfs.Op.ClaimIDs of the session's uncommitted operations.
+	Claims func() []uint64
 	// FreeSpace starts to release reserved space for a blocked writer, and waits if wait is set.
 	FreeSpace func(ctx context.Context, wait bool) error
 }
@@ -105,8 +113,8 @@ func NewManager(c *Conn, boot func() int64, hooks Hooks) *Manager {
 func (m *Manager) Resume(st Saved) *Session {
 	s := &Session{ID: st.ID, ReplacedAt: st.ReplacedAt, seqs: newWindow(st.NextSeq), stripes: newWindow(st.NextStripe)}
 	s.Space = credit{enforced: true, spent: st.SpaceUsed, used: st.SpaceUsed, limit: max(st.SpaceUsed, st.SpaceLimit)}
-	if old := m.Current(); old != nil {
-		s.ReplacedAt, s.Replaced = time.Now(), old.ID
+	if m.Current() != nil {
+		s.ReplacedAt = time.Now()
 	}
 	m.current.Store(s)
 	m.Leases.begin(s.ID, 0)
@@ -118,7 +126,7 @@ func (m *Manager) Current() *Session { return m.current.Load() }
 
 // Open opens a session and makes it the current one.
 func (m *Manager) Open(ctx context.Context) error {
-	cmd := cfs.Command{Ops: []cfs.Op{{Kind: cfs.OpOpenSession, Name: m.cfg.Dial.Hello.Name}}}
+	cmd := cfs.Command{Ops: []cfs.Op{{Kind: cfs.OpOpenSession, Name: m.cfg.Dial.Hello.Name, Hold: true}}}
 	reply, _, err := m.send(ctx, &Command{Command: cmd})
 	if err != nil {
 		return err
@@ -149,6 +157,7 @@ func (m *Manager) Replace(ctx context.Context, old *Session) error {
 		return err
 	}
 	m.hooks.Expired(old)
+	old.absence.changed.Notify()
 	return nil
 }
 

@@ -323,7 +323,7 @@ func (p *pin) pushRun(ctx context.Context, run []byte, off uint64, mtimeNS int64
 	_, err := p.writer.Write(deferred, run, off)
 	p.pushed.Store(true)
 	p.noteProgress(ctx)
-	if errors.Is(err, cfs.NoSession) && p.writeErrorLocked() != nil {
+	if (errors.Is(err, cfs.NoSession) || errors.Is(err, cfs.Superseded)) && p.writeErrorLocked() != nil {
 		// The run is in a recovery file, and the others must follow it. fsync reports the loss.
 		return nil
 	}

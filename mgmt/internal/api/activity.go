@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -25,7 +26,8 @@ type eventsRequest struct {
 	Limit int    `json:"limit,omitempty" doc:"1 to 2500, which is the default."`
 }
 
-// listEvents shows commands only to administrators, like the audit log.
+// listEvents shows commands only to administrators, like the audit log. So it does the names
+// of files.
 func listEvents(c *clusterCall, in *eventsRequest) (_ *admin.Events, err error) {
 	f := admin.EventFilter{Kinds: wire.EventKinds()}
 	if f.Since, err = parseDuration("since", in.Since); err != nil {
@@ -42,5 +44,11 @@ func listEvents(c *clusterCall, in *eventsRequest) (_ *admin.Events, err error) 
 			return nil, newError(CodeForbidden, "only administrators can see commands")
 		}
 	}
-	return c.ListEvents(c.ctx, f)
+	events, err := c.ListEvents(c.ctx, f)
+	if err == nil && !c.view().all {
+		for i, e := range events.Events {
+			events.Events[i].Text = cmp.Or(e.Summary, e.Text)
+		}
+	}
+	return events, err
 }

@@ -74,7 +74,8 @@ func (h *History) insert(e *wirepb.Event) {
 		return
 	}
 	h.seq++
-	e = &wirepb.Event{Node: e.Node, TimeNs: e.TimeNs, Kind: e.Kind, Text: clip(e.Text, maxText), Caller: clip(e.Caller, maxCaller), Dir: e.Dir}
+	e = &wirepb.Event{Node: e.Node, TimeNs: e.TimeNs, Kind: e.Kind, Text: clip(e.Text, maxText), Caller: clip(e.Caller, maxCaller), Dir: e.Dir,
+		Summary: clip(e.Summary, maxText)}
 	list = slices.Insert(list, i, entry{e, h.seq})
 	h.byKind[e.Kind] = slices.Delete(list, 0, max(len(list)-maxPerKind, 0))
 }

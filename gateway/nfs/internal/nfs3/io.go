@@ -102,7 +102,7 @@ func (r *request) writeStable(o export.Object, data []byte, offset uint64) (int,
 // verifier has changed, so the client sends them again.
 func (r *request) sync(o export.Object) (vfs.Verifier, error) {
 	verifier, err := o.FS.Commit(r.ctx, o.Ino)
-	if errors.Is(err, cfs.NoSession) || errors.Is(err, cfs.NoLease) {
+	if errors.Is(err, cfs.NoSession) || errors.Is(err, cfs.NoLease) || errors.Is(err, cfs.Superseded) {
 		return o.FS.Commit(r.ctx, o.Ino)
 	}
 	return verifier, err
