@@ -33,7 +33,8 @@
 // A chunk is a contiguous run of dirty data. It is sealed, then put (written as stripes by package
 // stripeio, or kept inline if it is small), then committed by a command.
 //
-// An [Observer] is a cache above the client, such as the kernel's.
+// An [Observer] is a cache above the client, such as the kernel's. A [Recorder] keeps a list of the
+// uncommitted changes and the locks for a process that replaces this one after a crash.
 //
 // docs/dev/glossary.md maps the older identifiers to standard terms.
 //

@@ -3,7 +3,8 @@
 //
 // The handlers are in names.go, inode.go, create.go, file.go, dir.go, locks.go and mountctl.go.
 // Each starts a request (request.go) and calls the client through the interfaces of backend.go.
-// mount.go, unmount.go and handover.go start and end a [Server]. The other parts are packages:
+// mount.go, unmount.go, handover.go and recover.go start and end a [Server]. After a crash,
+// lossguard.go fails the calls that would vouch for a lost change. The other parts are packages:
 //
 //	internal/kernel       the /dev/fuse and io_uring transports, and notifications
 //	internal/passthrough  files that the kernel reads and writes in the cache directory

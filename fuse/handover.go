@@ -163,8 +163,8 @@ func Resume(ctx context.Context, cfg Config, h *Handover, commit func() error) (
 	return s, nil
 }
 
-// inheritLosses returns what the log of a suspended mount says about its recoveries. losses is nil if
-// the mount has never been recovered.
+// inheritLosses returns what the log of a suspended mount says about its recoveries. losses is nil
+// if the mount has never been recovered.
 func (s *Server) inheritLosses(state *handover.State) (losses *handover.Losses, lockLost map[uint64]bool) {
 	if !handover.Predates(0, state.LastFile) {
 		return nil, nil

@@ -161,7 +161,7 @@ func (g *lossGuard) checkSyncFS(r *request) error {
 }
 
 // checkNewName is called before a name is added to a directory. The name could mark earlier work as
-// complete, so it fails once for each job that may have lost closed data or names in the volume.
+// complete, so it fails once for each job that may have lost data or names in the volume.
 func (g *lossGuard) checkNewName(ctx context.Context, dir cfs.Ino) error {
 	if err := g.checkFence(ctx); err != nil {
 		return err

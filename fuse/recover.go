@@ -88,8 +88,8 @@ func (s *Server) Leave(ctx context.Context) error {
 }
 
 // Recover serves a mount whose daemon has exited. dev is its device number, and fd its connection
-// from a keeper. cfg is as for Resume, but with a new session that has the old one's name. The error
-// is of kind cfs.Invalid or cfs.Unsupported if another attempt cannot succeed.
+// from a keeper. cfg is as for Resume, but with a new session that has the old one's name. The
+// error is of kind cfs.Invalid or cfs.Unsupported if another attempt cannot succeed.
 //
 // The mount keeps its locks unless the old session has expired. A handle that has lost writes or
 // locks fails with EIO, and so do the calls that would vouch for a lost change.

@@ -20,8 +20,8 @@ const (
 
 func lossPath(dev string) string { return filepath.Join(Dir(dev), "crashed") }
 
-// RecordLosses notes that a mount has just lost changes or locks with its daemon. The paths start at
-// the mount's root. One that does not start with a slash may be anywhere.
+// RecordLosses notes that a mount has just lost changes or locks with its daemon. The paths start
+// at the mount's root. One that does not start with a slash may be anywhere.
 func RecordLosses(dev string, paths []string) error { return appendLosses(lossPath(dev), paths) }
 
 func appendLosses(file string, paths []string) error {

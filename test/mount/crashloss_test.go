@@ -123,7 +123,7 @@ func loseClosedFiles(t *testing.T, c *cluster.Cluster, other string) {
 	harness.WantContent(t, other+"/d/published", data)
 }
 
-// Only a handle that has lost writes fails. Its job learns of the loss, so new names are not held up.
+// Only a handle that has lost writes fails.
 func loseOpenFiles(t *testing.T, c *cluster.Cluster, other string) {
 	m := newRecoverable(t, c)
 	next := m.prepare()
@@ -133,7 +133,7 @@ func loseOpenFiles(t *testing.T, c *cluster.Cluster, other string) {
 	writeTo(t, dirty, []byte("lost"))
 	_ = m.signal(unix.SIGKILL)
 	next()
-	must(t, os.Mkdir(m.point+"/later", 0o755))
+	wantEIOOnce(t, "mkdir", func() error { return os.Mkdir(m.point+"/later", 0o755) })
 	writeTo(t, clean, []byte("after"))
 	must(t, clean.Close())
 	harness.WantContent(t, other+"/clean", []byte("before after"))
@@ -245,15 +245,17 @@ func loseLocks(t *testing.T, c *cluster.Cluster, other string) {
 	data := m.open("data", os.O_RDWR|os.O_CREATE)
 	writeTo(t, data, []byte("first"))
 	must(t, data.Sync())
-	rival := startJob(t)
+	rival, overwritten := startJob(t), m.open("overwritten", os.O_RDWR|os.O_CREATE)
+	must(t, overwritten.Sync())
 	session := regexp.MustCompile(`(?m)^\s*(\d+)\s.*` + m.point).FindStringSubmatch(harness.Admin(t, c, "sessions"))[1]
 	// The test cannot fork while the mount has no daemon.
 	expire := fmt.Sprintf("%s admin --tls=off --server %s session expire %s", harness.Binary(t), c.Addrs()[0], session)
 	_ = m.signal(unix.SIGKILL)
-	if !rival("%s && flock -n %s/flock true", expire, other) {
+	if !rival("%s && flock -n %[2]s/flock true && echo newer >%[2]s/overwritten", expire, other) {
 		t.Error("another mount cannot take the lock")
 	}
 	next()
+	wantEIO(t, "fsync of a handle that may have stale mapped pages", overwritten.Sync())
 	for i, holder := range holders {
 		_, err := data.WriteString("second")
 		for what, err := range map[string]error{

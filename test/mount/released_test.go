@@ -58,7 +58,7 @@ func TestMountOutlivesReleasedDaemon(t *testing.T) {
 	})
 }
 
-// recoverWithRelease lets a release recover the mount of this build, and this build recover it again.
+// recoverWithRelease lets a release recover the mount of this build, and then the reverse.
 func recoverWithRelease(t *testing.T, c *cluster.Cluster, binary string, data []byte) {
 	m := newRecoverable(t, c)
 	current := m.prepare()

@@ -5,8 +5,8 @@ import "github.com/claudefs/claudefs/cfs"
 // Recorder receives all locks of an owner when they change. It is called with the table locked.
 //
 // A successor of the process reclaims the recorded locks, and treats one that the cluster does not
-// have as taken by another client. So a lock is recorded after it is granted, and its release before
-// that is sent.
+// have as taken by another client. So a lock is recorded after it is granted, and its release
+// before that is sent.
 type Recorder func(i cfs.Ino, kind cfs.LockKind, owner uint64, held []cfs.Lock)
 
 // RecordTo passes the current and all later locks to r.

@@ -46,7 +46,8 @@ const (
 	// A lock. Mode: cfs.LockType. Arg: the slot of its kindLockOwner. ID and Extra: its first and
 	// last byte. Ino: the process ID.
 	kindLock
-	// A Loss. Mode: its Scope. Marked: Incomplete. Arg: Volume. ID: Ticks. Ino: its key. Extra: MtimeNS.
+	// A Loss. Mode: its Scope. Marked: Incomplete. Arg: Volume. ID: Ticks. Ino: its key.
+	// Extra: MtimeNS.
 	kindLoss
 	// A job that has seen a loss. Arg: the slot of the kindLoss. ID: the job.
 	kindReported

@@ -170,7 +170,7 @@ func (r *Recovery) addLoss(i cfs.Ino, a *cfs.Attr, p client.Pending, ticks uint6
 		loss.Incomplete, loss.MtimeNS = true, a.MtimeNS
 	}
 	r.Losses.Put(InodeKey(i), loss)
-	if p&client.PendingOrdered != 0 {
+	if p&(client.PendingOrdered|client.PendingData) != 0 { // An open file may be closed unchecked.
 		r.Losses.Put(NamesKey(a.Volume), Loss{Ticks: ticks, Volume: a.Volume})
 	}
 	r.LostInodes = append(r.LostInodes, i)
@@ -181,8 +181,8 @@ func (r *Recovery) isIncomplete(i cfs.Ino) bool {
 	return loss.Incomplete
 }
 
-// findPins starts r.Mount with the pins whose files are unchanged and still in the cache. It returns
-// their inodes.
+// findPins starts r.Mount with the pins whose files are unchanged and still in the cache. It
+// returns their inodes.
 func (r *Recovery) findPins(s *Snapshot, cache *filecache.Cache) map[cfs.Ino]bool {
 	state, pinned := s.base, map[cfs.Ino]bool{}
 	var files []*os.File
