@@ -86,6 +86,16 @@ func (fs *fileSystem) attrTTL(a *cfs.Attr) time.Duration {
 	return ttl
 }
 
+// preparedTTL is attrTTL for the result of sizer.getAttr.
+func (fs *fileSystem) preparedTTL(a *cfs.Attr) time.Duration {
+	prepared := a.Size
+	ttl := fs.attrTTL(a)
+	if a.Size > prepared {
+		fs.sizer.guardReply(a)
+	}
+	return ttl
+}
+
 // force precedes attrTTL for a reply that the kernel stores even if an invalidation has overtaken
 // it: that of SETATTR, or of a request that adds an entry for a cached inode.
 func (k *caches) force(r *request, a *cfs.Attr) {

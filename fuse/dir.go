@@ -49,12 +49,13 @@ func (fs *fileSystem) ReadDir(cancel <-chan struct{}, in *gofuse.ReadIn, out *go
 }
 
 // ReadDirPlus lists names with their attributes, which saves a lookup of each.
-// An entry with node 0 is a name alone: the kernel learns nothing else from it.
+// An entry with node 0 is a name alone: the kernel learns nothing else from it. So is that of an
+// open file that other mounts change, whose size must not grow before its pages are dropped.
 func (fs *fileSystem) ReadDirPlus(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirEntryList) gofuse.Status {
 	r := fs.begin(opReadDirPlus, cancel, &in.InHeader)
 	return r.end(fs.list(r, in, func(e *gofuse.DirEntry, a *cfs.Attr) bool {
 		entry := out.AddDirLookupEntry(*e)
-		if entry != nil && a != nil {
+		if entry != nil && a != nil && !fs.sizer.mayLag(a.Ino) {
 			fs.fillEntry(r, entry, entryKey{r.node, e.Name}, a)
 		}
 		return entry != nil

@@ -181,6 +181,9 @@ func (fs *fileSystem) fillEntry(r *request, out *gofuse.EntryOut, k entryKey, a 
 	out.NodeId = uint64(a.Ino)
 	out.SetEntryTimeout(fs.entryTimeout(r, k, a.Ino))
 	out.SetAttrTimeout(fs.attrTTL(a))
+	if r.op == opLookup {
+		fs.sizer.guardReply(a)
+	}
 	fs.fillAttr(&out.Attr, a)
 }
 

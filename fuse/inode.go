@@ -21,7 +21,7 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out 
 	}
 	a, err := fs.sizer.getAttr(r, r.node, use)
 	if err == nil {
-		out.SetTimeout(fs.attrTTL(&a))
+		out.SetTimeout(fs.preparedTTL(&a))
 		fs.fillAttr(&out.Attr, &a)
 		fs.rechecker.replied(r, out)
 	}
@@ -35,7 +35,7 @@ func (fs *fileSystem) Statx(cancel <-chan struct{}, in *gofuse.StatxIn, out *gof
 	if err != nil {
 		return r.end(gone(err))
 	}
-	out.SetTimeout(fs.attrTTL(&a))
+	out.SetTimeout(fs.preparedTTL(&a))
 	fs.sizer.views.get(a.Ino).reported(&a)
 	out.Mask = unix.STATX_BASIC_STATS | unix.STATX_BTIME
 	out.Blksize = preferredIOBytes

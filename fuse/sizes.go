@@ -75,11 +75,35 @@ func (s *sizer) getAttr(r *request, ino cfs.Ino, use sizeUse) (cfs.Attr, error) 
 	return a, err
 }
 
+// mayLag reports whether an inode is an open file whose size another mount may have changed.
+func (s *sizer) mayLag(ino cfs.Ino) (lags bool) {
+	if v := s.views.get(ino); v != nil {
+		shared := s.fs.Shared(ino)
+		v.update(func() { lags = v.mayLagLocked(shared) })
+	}
+	return lags
+}
+
+// guardReply makes the kernel discard attributes that getAttr has not prepared, if their size would
+// expose the zeros in an outdated last page. The kernel drops the pages only after it has set the
+// size. guardReply does not wait for pages.
+func (s *sizer) guardReply(a *cfs.Attr) {
+	if !a.IsRegular() || s.fs.kernel == nil || !s.mayLag(a.Ino) {
+		return
+	}
+	v, exposes := s.views.get(a.Ino), false
+	now := contentVersion{fileVersion{a.Gen, s.fs.mark(a.Ino)}, a.Size}
+	v.update(func() {
+		exposes = v.keepsAccessLocked(a) && a.Size > v.floor && a.Size >= v.ceiling && v.hasOutdatedPagesLocked(now)
+	})
+	if exposes {
+		s.fs.caches.tell(tellInode, s.fs.kernel.InvalidateInode(a.Ino, -1, 0))
+	}
+}
+
 // sync updates the kernel's size for a request whose reply has no attributes.
 func (s *sizer) sync(r *request, ino cfs.Ino) {
-	v, needed := s.views.get(ino), s.fs.Shared(ino)
-	v.update(func() { needed = !v.backed && (needed || v.recalls > v.synced) })
-	if !needed {
+	if !s.mayLag(ino) {
 		return
 	}
 	if _, err := s.getAttr(r, ino, useNoReply); err != nil { // The request itself has succeeded.
@@ -94,13 +118,13 @@ func (u *sizeUpdate) prepare(r *request, a *cfs.Attr, use sizeUse) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	keepsAccess := v.keepsAccessLocked(a)
-	if v.backed || !u.shared && v.recalls == v.synced {
+	if !v.mayLagLocked(u.shared) {
 		return false
 	}
 	if !v.latest.supersedes(r, a) {
 		v.latest = observation{a.Gen, a.Size, time.Now()}
 	}
-	u.drop = v.fills > v.dropped && !v.content.matches(u.content)
+	u.drop = v.hasOutdatedPagesLocked(u.content)
 	if u.shrunk = use != useNoReply && a.Size < u.ceiling; u.shrunk {
 		v.ceiling = a.Size
 	}

@@ -100,6 +100,14 @@ func (v *view) update(f func()) {
 	}
 }
 
+// mayLagLocked reports whether another mount may have changed the size unknown to the kernel.
+func (v *view) mayLagLocked(shared bool) bool { return !v.backed && (shared || v.recalls > v.synced) }
+
+// hasOutdatedPagesLocked reports whether the kernel may have pages from before a version.
+func (v *view) hasOutdatedPagesLocked(now contentVersion) bool {
+	return v.fills > v.dropped && !v.content.matches(now)
+}
+
 // trust records that no other mount has changed the file lately, so that the kernel has its size.
 // It has an effect only at the first open.
 func (v *view) trust() {

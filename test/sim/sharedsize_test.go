@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
+	"github.com/claudefs/claudefs/wire"
 )
 
 // logRecord has no zero byte, and does not divide a page.
@@ -99,35 +101,63 @@ func TestCallsSeeEarlierAppends(t *testing.T) {
 		s.follow(ctx, "read", sizeByRead, cached, &written)
 		s.follow(ctx, "lseek", sizeBySeek, cached, &written)
 		s.follow(ctx, "fstat and sendfile", sizeByStatAndSendfile, s.openLog(s.steady[2], os.O_RDONLY), &written)
-		for isLogOpen(written.Load()) {
-			s.succeeds(writer.WriteAt(ctx, logRecord, 0))
-			written.Add(uint64(len(logRecord)))
-			time.Sleep(time.Millisecond)
+		s.fillLog(ctx, writer, &written)
+	})
+}
+
+// fillLog appends records until the log is full, and waits for its followers.
+func (s *site) fillLog(ctx context.Context, writer kernelFile, written *atomic.Uint64) {
+	for isLogOpen(written.Load()) {
+		s.succeeds(writer.WriteAt(ctx, logRecord, 0))
+		written.Add(uint64(len(logRecord)))
+		time.Sleep(time.Millisecond)
+	}
+	s.workers.Wait()
+}
+
+// The kernel takes the size from a reply before it drops the pages. Meanwhile another thread would
+// read the zeros behind the old end.
+func TestLookupsExposeNoZeros(t *testing.T) {
+	forEachKernel(t, func(ctx context.Context, s *site) {
+		var written atomic.Uint64
+		unleased, leased := s.newMountWithoutLeases(), s.steady[1]
+		for _, m := range []*mount{unleased, leased} {
+			f := s.openLog(m, os.O_RDONLY)
+			s.follow(ctx, "read", sizeByRead, f, &written)
+			s.follow(ctx, "ls and stat", func(ctx context.Context, s *site, _ kernelFile) (uint64, error) {
+				s.succeeds(m.ReadDir(ctx, root, cfs.RootIno))
+				a, err := m.Lookup(ctx, root, cfs.RootIno, "log")
+				return a.Size, err
+			}, f, &written)
 		}
-		s.workers.Wait()
+		s.fillLog(ctx, s.openLog(s.steady[0], os.O_WRONLY|os.O_APPEND), &written)
 	})
 }
 
 // The kernel stores the size in a reply to SETATTR even if it is older than its own.
 func TestSetAttrDoesNotLowerSize(t *testing.T) {
 	forEachKernel(t, func(ctx context.Context, s *site) {
-		var written atomic.Uint64
-		m := s.steady[1]
+		const delay = 100 * time.Millisecond
+		m := s.newProxiedMount(func(ctx context.Context, call *testcluster.Call) (wire.Response, error) {
+			response, err := forwardWithoutLease(ctx, call)
+			if call.Op == wire.OpCommand {
+				time.Sleep(delay)
+			}
+			return response, err
+		})
 		f, writer := s.openLog(m, os.O_RDONLY), s.openLog(s.steady[0], os.O_WRONLY|os.O_APPEND)
 		a, err := f.Attr(ctx)
 		s.must(err)
-		s.follow(ctx, "lseek", sizeBySeek, f, &written)
-		s.workers.Go(func() {
-			for isLogOpen(written.Load()) && ctx.Err() == nil {
-				s.note(m, m.SetAttr(ctx, root, a.Ino, cfs.SetMtime, cfs.Attr{}), "utimes")
-			}
-		})
-		for isLogOpen(written.Load()) {
+		for i := range uint64(5) {
+			s.workers.Go(func() { s.note(m, m.SetAttr(ctx, root, a.Ino, cfs.SetMtime, cfs.Attr{}), "utimes") })
+			time.Sleep(delay / 4)
 			s.succeeds(writer.WriteAt(ctx, logRecord, 0))
-			written.Add(uint64(len(logRecord)))
-			time.Sleep(time.Millisecond)
+			s.succeeds(f.SeekEnd(ctx))
+			s.workers.Wait()
+			if got, err := sizeBySendfile(ctx, s, f); err != nil || got != (i+1)*uint64(len(logRecord)) {
+				s.violated("sent %d bytes of %d records: %v", got, i+1, err)
+			}
 		}
-		s.workers.Wait()
 	})
 }
 
@@ -173,11 +203,13 @@ func TestSizeUpdateKeepsReplyThatKernelNeeds(t *testing.T) {
 			time.Sleep(100 * time.Millisecond) // The daemon's delayed invalidation passes.
 		}
 		for _, mode := range []uint32{0o600, 0o644, 0o600, 0o644} {
+			s.succeeds(f.SeekEnd(ctx)) // The kernel stores the previous mode.
 			s.must(other.SetAttr(ctx, root, a.Ino, cfs.SetMode, cfs.Attr{Mode: mode}))
 			s.succeeds(writer.WriteAt(ctx, logRecord, 0))
 			if _, err := m.Open(ctx, guardedUser, a.Ino, os.O_RDONLY); err == nil != (mode == 0o644) {
 				s.violated("an open with mode %o returned %v", mode, err)
 			}
+			s.succeeds(f.SeekEnd(ctx))
 		}
 	})
 }

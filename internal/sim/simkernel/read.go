@@ -92,6 +92,7 @@ func (f *File) readCached(t *thread, p []byte, off uint64) (done int, _ error) {
 		switch {
 		case !t.waitWhile(t.killed, func() bool { return pg.locked }):
 			return done, syscall.EINTR
+		case pg.err == nil && n.pages[at] != pg: // It was dropped during the wait.
 		case pg.data != nil && pos < n.attr.Size:
 			done += copy(p[done:], pg.data[pos-at:min(pageBytes, n.attr.Size-at)])
 		case pg.err != nil:
