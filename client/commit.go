@@ -349,8 +349,11 @@ func (n *inode) overtaken(gen uint64) bool {
 
 func (n *inode) overtakenLocked(gen uint64) bool { return n.commit != nil && gen > n.commit.baseGen }
 
-// awaitOvertaken waits until overtaken is false.
+// awaitOvertaken waits until overtaken is false, and no dirty data can have been superseded.
 func (n *inode) awaitOvertaken(ctx context.Context, gen uint64) error {
+	if err := n.flushIfAbsent(ctx); err != nil {
+		return err
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.waitLocked(ctx, func() bool { return !n.overtakenLocked(gen) })

@@ -2,6 +2,7 @@ package client
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"slices"
 	"sync/atomic"
@@ -122,6 +123,18 @@ func (c *Client) lastLinks(all []*inode) map[cfs.Ino]cfs.Link {
 	return c.cache.LastLinks(inos, maxPathDepth)
 }
 
+// flushIfAbsent commits the dirty data if the session may be absent, or is replaying. Another client
+// may have replaced that data, so it must not be laid over a response that has just arrived.
+func (n *inode) flushIfAbsent(ctx context.Context) error {
+	if until := n.c.leases.State().ExclusiveUntil; until == 0 || n.c.leases.Now() < until {
+		return nil
+	}
+	if err := n.flush(ctx); !errors.Is(err, cfs.NoSpace) { // Reads go on in a full cluster.
+		return err
+	}
+	return nil
+}
+
 // supersededLocked handles a commit that conflicts with another client's change. If all dirty data
 // was appended, it is tried again at the new end of the file. Otherwise it is all lost, because the
 // rest would mix with the other client's data.
@@ -139,6 +152,9 @@ func (n *inode) supersededLocked(w *commit, err error) {
 	}
 	if n.gone && !n.queued.storeFirst || n.c.removals.includes(n.ino) { // This client deletes the file anyway.
 		err = nil
+	}
+	if len(d.chunks) == 0 && (d.sent.mask|d.pending.mask)&cfs.SetSize == 0 {
+		n.releaseClosesLocked(nil) // Later changes of names depend on data, not on modes or times.
 	}
 	n.chunksDoneLocked(w.chunks, err)
 	d.finishAttrs()
