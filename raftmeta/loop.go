@@ -79,7 +79,7 @@ func newLoop(n *Node, log *wal.Log) *loop {
 		late:      make(chan *peer, fsm.MaxMembers),
 		pending:   map[uint64]*proposal{},
 		told:      map[cfs.NodeID]told{},
-		machine:   fsm.Machine{DropReplies: planted.Is(planted.DroppedReply)},
+		machine:   fsm.Machine{DropReplies: planted.Is(planted.DroppedReply), SkipLateChecks: planted.Is(planted.ReplayUnchecked)},
 	}
 	l.flushedAt = time.Now()
 	l.streams, l.endStreams = renew(nil)

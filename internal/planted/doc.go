@@ -26,6 +26,8 @@ const (
 	EntryKept = "entry-kept"
 	// PagesKept acknowledges a recall without dropping the kernel's pages of an open file.
 	PagesKept = "pages-kept"
+	// ReplayUnchecked applies the changes of a session that was absent without looking for conflicts.
+	ReplayUnchecked = "replay-unchecked"
 	// SlowDevice makes every write of a device take [Late] longer.
 	SlowDevice = "slow-device"
 	// WireAllocates makes a frame's memory anew for each frame.

@@ -33,7 +33,8 @@ const (
 // Machine applies commands, for one goroutine. It holds no state of its own: that is all
 // in the KV.
 type Machine struct {
-	DropReplies bool // a fault, for tests of the tests: retries are carried out again
+	DropReplies    bool // a fault, for tests of the tests: retries are carried out again
+	SkipLateChecks bool // another one: a replay may replace newer changes
 
 	t tx // of the last command, for its memory
 }
@@ -89,6 +90,9 @@ func (m *Machine) Apply(kv KV, index uint64, stampNS int64, cmd *cfs.Command) (*
 		if sess, done = t.admit(cmd); done != nil || t.Err() != nil {
 			base()
 			return t.finish(kv, done)
+		}
+		if m.SkipLateChecks {
+			t.since = 0
 		}
 		if sess.Grant != 0 {
 			t.scope = &Scope{&t.view, cmp.Or(t.config().Grant(sess.Grant), &cfs.Grant{})}

@@ -29,13 +29,16 @@ func newAllowance(name string, percent float64) *allowance {
 }
 
 var (
-	sessionLost  = newAllowance("a call failed or went unchecked after its client crashed or lost a session", 30)
+	sessionLost  = newAllowance("a call failed or went unchecked after its client crashed, lost a session or was absent", 30)
 	noSpace      = newAllowance("a call failed on a full cluster", 50)
 	overQuota    = newAllowance("a call exceeded a quota", 35)
 	callTimedOut = newAllowance("a call timed out", 1)
 	callRefused  = newAllowance("a call failed with a transient error", 1)
 	gatewayRetry = newAllowance("a gateway asked for a retry", 1)
 	staleHandle  = newAllowance("an NFS read met a replaced file, and began again", 5)
+
+	// checkLosses requires the conflict.
+	changeSuperseded = newAllowance("a call failed because of a conflict during its mount's absence", 10)
 
 	historyUnchecked  = newAllowance("the linearizability check timed out", 2)
 	progressUnchecked = newAllowance("an added device raised the minimum redundancy, so progress was not checked", 1)

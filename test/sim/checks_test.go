@@ -35,7 +35,7 @@ func (r *run) settle() {
 				r.violated("%s lost changes that it had accepted: %v", m.name, err)
 			}
 		}
-		_ = s.fragile.Load().client.SyncAll(within(settleTimeout)) // It may have lost its session.
+		_ = s.fragile.Load().client.SyncAll(within(settleTimeout)) // It may have lost changes.
 		if r.conduit != nil {
 			s.resumeReplication()
 		}
@@ -96,12 +96,19 @@ func (r *run) drain() {
 	}
 }
 
-// checkSessions checks that no client lost its session without being cut off.
+// checkSessions checks that no client lost its session or its leases without being cut off, and
+// that none lost a change without a conflict.
 func (s *site) checkSessions() {
 	for _, m := range s.steady {
 		if m.interrupted() {
 			s.violated("%s lost its session although it could reach the cluster", m.name)
 		}
+		if m.losses.absences.Load() > 0 && len(s.Faults) > 0 { // A scenario may cut it off.
+			s.violated("%s was absent although it could reach the cluster", m.name)
+		}
+	}
+	for _, m := range s.mounts {
+		m.checkLosses()
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 const (
 	tookFallback  = "took a snapshot to keep until this site has caught up"
 	bufferedWrite = "buffered a write under a range lease"
-	lostWrite     = "a shared write ended with its session"
+	lostWrite     = "a shared write was lost"
 	packedFile    = "found a packed file"
 	auditedStripe = "read a whole stripe with a ticket"
 	repackedFile  = "found a repacked file"
@@ -23,6 +23,11 @@ const (
 	crossedGateway    = "read through one front end what another wrote"
 	orderedAfterKill  = "found closed data before the names of a killed mount"
 	orderedSnapshot   = "found closed data before the names in a snapshot"
+
+	replayedChange = "a mount replayed a change after an outage"
+	lostToConflict = "a mount lost a change to a conflict during an outage"
+	lostDependent  = "a mount dropped a change of names that followed lost data"
+	fencedMount    = "a mount was fenced during an outage"
 )
 
 // rarePaths are log messages that a long search must reach. If it misses one, its faults or
@@ -57,6 +62,10 @@ var rarePaths = []string{
 	crossedGateway,
 	orderedAfterKill,
 	orderedSnapshot,
+	replayedChange,
+	lostToConflict,
+	lostDependent,
+	fencedMount,
 
 	"usable during a sync",
 }

@@ -30,7 +30,7 @@ type fault struct {
 	// inject returns the function that ends the fault, or nil if the fault does not apply now.
 	inject func(target) (heal func())
 	// maxLength, if set, limits a fault that the cluster need not outlast.
-	maxLength time.Duration
+	minLength, maxLength time.Duration
 	// degrades means that the cluster must not call itself healthy while the fault lasts.
 	degrades bool
 	// damages means that the fault acts only on the weak server.
@@ -66,9 +66,11 @@ var faults = map[string]fault{
 
 	"client crash":    {inject: target.crashClient},
 	"isolated client": {inject: func(t target) func() { return t.world.Isolate(t.fragile.Load().machine) }},
+	"expired session": {maxLength: 5 * time.Second, inject: target.expireSession},
 	"client misses a server": {inject: func(t target) func() {
 		return t.oneWay(t.world.Net.Block, []*simhost.Machine{t.fragile.Load().machine})
 	}},
+	"outage":          {minLength: 5 * time.Second, maxLength: 20 * time.Second, inject: target.startOutage},
 	"client blip":     {maxLength: 3 * time.Second, inject: target.blip},
 	"memory pressure": {maxLength: time.Millisecond, inject: target.dropCaches},
 
@@ -94,7 +96,7 @@ func (s *site) aim(f fault, rng *rand.Rand) target {
 // schedulable adapts a fault to package nemesis.
 func (s *site) schedulable(name string) nemesis.Fault {
 	f := faults[name]
-	length := nemesis.Range{Max: f.maxLength}
+	length := nemesis.Range{Min: f.minLength, Max: f.maxLength}
 	if f.maxLength == 0 {
 		length.Max = pick[time.Duration](s.rng, 1, 5, 16) * time.Second
 	}
@@ -239,6 +241,17 @@ func (t target) crashClient() func() {
 	t.fragile.Store(t.spare[0])
 	t.spare = t.spare[1:]
 	return func() {}
+}
+
+// expireSession cuts the fragile mount off, and ends its session as an administrator.
+func (t target) expireSession() func() {
+	m := t.fragile.Load()
+	heal := t.world.Isolate(m.machine)
+	t.workers.Go(func() {
+		_, err := t.Admin.ExpireSession(within(5*time.Second), m.client.Session())
+		t.world.Log.Info("COMMAND session expire", "client", m.name, "err", err)
+	})
+	return heal
 }
 
 // blip cuts a steady mount off for longer than its leases last, but not as long as its session.

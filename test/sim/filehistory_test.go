@@ -21,8 +21,11 @@ type fileChange struct {
 	truncates bool
 	// volatile is set if the client may have lost the write, and no sync has reported success.
 	volatile bool
+	// hiddenUntil is set if the client was absent before it had synced the write. Others may miss
+	// the write until then.
+	hiddenUntil int64
 	// floats is set for an append whose offset is unknown.
-	floats bool
+	appends, floats bool
 }
 
 func (c *fileChange) covers(cell int) bool {
@@ -46,7 +49,8 @@ type fileRead struct {
 //
 // A read may show a change unless another one began after it and returned before the read. Only a
 // volatile write is exempt, and only in the cells where no other client ever sees it. So a write
-// cannot be lost once it was seen, or appear once it was missed, or replace a later one.
+// cannot be lost once it was seen, or appear once it was missed, or replace a later one. The
+// write of an absent client may be missed until its return, but never replaces a later one either.
 type fileHistory struct {
 	changes []*fileChange
 	reads   []fileRead
@@ -72,13 +76,13 @@ func (h *fileHistory) check() error {
 
 func (h *fileHistory) explainsSize(c *fileChange, r fileRead) bool {
 	// The kernel may send a write in parts, and a client may lose the last ones.
-	partial := !c.truncates && c.from < r.from && r.from < c.to && (c.end > r.start || c.volatile)
+	partial := !c.truncates && c.from < r.from && r.from < c.to && (max(c.end, c.hiddenUntil) > r.start || c.volatile)
 	return (c.to == r.from || c.floats || partial) && h.isCurrent(c, r, func(later *fileChange) bool { return later.truncates })
 }
 
 func (h *fileHistory) explainsCell(c *fileChange, r fileRead, cell int) bool {
 	return c.covers(cell) && h.isCurrent(c, r, func(later *fileChange) bool {
-		return later.covers(cell) && (!later.volatile || h.wasSeen(later, cell))
+		return later.covers(cell) && !h.mayMiss(r, later, cell) && (!later.volatile || h.wasSeen(later, cell))
 	})
 }
 
@@ -89,21 +93,30 @@ func (h *fileHistory) isCurrent(c *fileChange, r fileRead, replaces func(*fileCh
 	})
 }
 
+// mayMiss reports whether a cell of c may still have been buffered by an absent client during r.
+func (h *fileHistory) mayMiss(r fileRead, c *fileChange, cell int) bool {
+	return r.client != c.client && r.start < c.hiddenUntil && !h.wasSeenBefore(c, cell, r.start)
+}
+
 // wasSeen reports whether another client has read a cell of c, which proves its commit.
-func (h *fileHistory) wasSeen(c *fileChange, cell int) bool {
+func (h *fileHistory) wasSeen(c *fileChange, cell int) bool { return h.wasSeenBefore(c, cell, never) }
+
+func (h *fileHistory) wasSeenBefore(c *fileChange, cell int, limit int64) bool {
 	return slices.ContainsFunc(h.reads, func(r fileRead) bool {
 		i := cell - r.from
-		return r.client != c.client && 0 <= i && i < len(r.cells) && r.cells[i] == c
+		return r.client != c.client && r.end < limit && 0 <= i && i < len(r.cells) && r.cells[i] == c
 	})
 }
 
 func TestFileHistory(t *testing.T) {
-	// Each letter is a call on a file of one cell: a write, a volatile write, a failed write, a
-	// truncation, or a stat that finds the cell. A digit is a read that shows that change, or a hole.
+	// Each letter is a call on a file of one cell: a write, a volatile write, a write that is
+	// hidden during the next two calls, a failed write, a truncation, or a stat that finds the cell.
+	// A digit is a read that shows that change, or a hole.
 	for calls, legal := range map[string]bool{
 		"w1w2": true, "w0": false, "ww1": false,
 		"wv11": true, "wv22": true, "wv21": false, "wv12": false, "vw1": false, "wv0": false,
 		"fw21": true, "wt0": true, "wt1": false, "vt1": false, "ws": true, "wts": false,
+		"wh12": true, "wh112": true, "wh21": false, "wh111": false, "hw1": false, "ht1": false,
 	} {
 		h := fileHistory{changes: []*fileChange{{truncates: true}}}
 		for i, call := range calls {
@@ -111,6 +124,8 @@ func TestFileHistory(t *testing.T) {
 			switch call {
 			case 'w', 'v':
 				h.changes = append(h.changes, &fileChange{interval: at, client: "writer", to: 1, volatile: call == 'v'})
+			case 'h':
+				h.changes = append(h.changes, &fileChange{interval: at, client: "writer", to: 1, hiddenUntil: at.end + 4})
 			case 'f':
 				h.changes = append(h.changes, &fileChange{interval: interval{at.start, never}, to: 1})
 			case 't':

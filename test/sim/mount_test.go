@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -40,6 +41,7 @@ type mount struct {
 	machine *simhost.Machine
 	session cfs.SessionID // the first one
 	crashed atomic.Bool
+	losses  lossRecord
 	lastJob *orderJob // runs just before the fault "client crash"; may be nil
 }
 
@@ -54,6 +56,8 @@ type connector func(testing.TB, client.Config) *testcluster.Client
 func (s *site) connect(start connector, cfg client.Config) *mount {
 	m := &mount{site: s, name: fmt.Sprint(s.name, "/client-", len(s.world.Machines())+1)}
 	cfg.Name = m.name
+	log := cmp.Or(cfg.Logger, s.world.Log.With("at", m.name))
+	cfg.Logger = slog.New(slog.NewMultiHandler(lossWatcher{lossRecord: &m.losses}, log.Handler()))
 	if w := clientsize.For(cmp.Or(s.ClientMemory, smallClient), 4); cfg.MemoryBytes == 0 {
 		cfg.MemoryBytes, cfg.ReadBytes, cfg.InFlightBytes, cfg.Connections = w.WriteBytes, w.ReadBytes, w.InFlightBytes, w.Connections
 	}

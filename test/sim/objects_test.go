@@ -112,10 +112,11 @@ func (w *objects) step(ctx context.Context, rng *rand.Rand) {
 }
 
 func (w *objects) change(ctx context.Context, m *mount, action string, old, next object) {
+	before := m.contact()
 	err := m.changeObject(ctx, action, old, next)
 	err = errors.Join(err, m.SyncDir(ctx, old.dir), m.SyncDir(ctx, next.dir))
 	w.note(m, err, "%s %s, new name %s", action, old.name, next.name)
-	if err == nil && m.interrupted() {
+	if err == nil && (m.interrupted() || m.contact() != before) {
 		w.allow(sessionLost)
 		err = cfs.NoSession // SyncDir reports a loss once, maybe to another worker.
 	}

@@ -40,7 +40,7 @@ type orderJob struct {
 	mayWriteLarge atomic.Bool
 	ended         chan struct{} // closed after the kill
 	running       sync.WaitGroup
-	lostSession   bool
+	lostContact   bool
 	snapshotTried bool
 	snapshotErr   error
 }
@@ -79,7 +79,7 @@ func (j *orderJob) prepareFile(m *mount, e entry) *trackedFile {
 // play starts the job, and returns after a random time. If kill is set, it then kills the mount.
 // A snapshot is taken at another random time: always without a kill, and otherwise sometimes.
 func (j *orderJob) play(kill bool) {
-	ctx, session := within(settleTimeout), j.m.client.Session()
+	ctx, before := within(settleTimeout), j.m.contact()
 	anyTime := func() time.Duration { return time.Duration(j.rng.Int64N(int64(maxJobTime))) }
 	steps := half(j.rng, orderSteps)
 	for _, t := range j.threads {
@@ -99,7 +99,7 @@ func (j *orderJob) play(kill bool) {
 		defer j.world.Net.Narrow(j.m.machine.IP, 50e6/8)()
 	}
 	time.Sleep(anyTime())
-	if j.lostSession = j.m.client.Session() != session; kill {
+	if j.lostContact = j.m.contact() != before; kill {
 		j.world.Log.Info("FAULT kill of " + j.m.name)
 		j.m.crash(pick(j.rng, j.m.machine.Kill, j.m.machine.CutPower))
 	}
@@ -134,7 +134,7 @@ func (j *orderJob) verify() (violation error) {
 		violation = errors.Join(violation, j.check(m, j.name, rules, orderedAfterKill))
 	}
 	if j.snapshotTried {
-		j.deleteSnapshot()
+		j.deleteSnapshot("/"+j.name, j.name)
 	}
 	j.note(m, m.removeAll(within(settleTimeout), j.top), "empty %s", j.name)
 	return violation
@@ -142,7 +142,7 @@ func (j *orderJob) verify() (violation error) {
 
 // check reads a tree and judges it. It logs the rare path if the job's own files had to be whole.
 func (j *orderJob) check(m *mount, dir string, rules orderRules, rarePath string) error {
-	if j.lostSession {
+	if j.lostContact {
 		j.allow(sessionLost)
 		return nil
 	}
@@ -174,9 +174,9 @@ func (j *orderJob) mustVerify() {
 }
 
 // deleteSnapshot also runs after a failed creation, whose outcome may be unknown.
-func (j *orderJob) deleteSnapshot() {
+func (s *site) deleteSnapshot(dir, name string) {
 	for ctx := within(settleTimeout); ctx.Err() == nil; time.Sleep(time.Second) {
-		_, err := j.Admin.DeleteSnapshot(ctx, "/"+j.name, j.name)
+		_, err := s.Admin.DeleteSnapshot(ctx, dir, name)
 		if err == nil || !linear.Indefinite(err) && cfs.KindOf(err) != cfs.NoSpace {
 			return
 		}

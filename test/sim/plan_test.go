@@ -58,6 +58,8 @@ type plan struct {
 	Duration                    time.Duration
 	// Lasting is a fault that persists while progress and health are checked, or "".
 	Lasting string
+	// Outage is how long a group of mounts is cut off after the faults, or 0.
+	Outage time.Duration `json:",omitempty"`
 
 	// The remaining fields need two sites.
 	PairWorkloads []string `json:",omitempty"` // keys of pairWorkloads
@@ -126,7 +128,17 @@ func randomPlan(seed uint64) plan {
 	if len(p.Workloads) == 0 {
 		p.Workloads = []string{"regions"}
 	}
+	p.pickOutage(rng)
 	return p
+}
+
+// pickOutage prefers short cuts, because an idle cluster costs CPU time too.
+func (p *plan) pickOutage(rng *rand.Rand) {
+	seconds := pick(rng, 0, 0, 0, 0, 5+rng.IntN(7), 12+rng.IntN(10), 12+rng.IntN(10), 12+rng.IntN(10))
+	if rng.IntN(16) == 0 {
+		seconds = pick(rng, 22+rng.IntN(100), 22+rng.IntN(100), 120+rng.IntN(480), 600)
+	}
+	p.Outage = time.Duration(seconds) * time.Second
 }
 
 // pickMounts prefers the defaults of a mount.
@@ -179,7 +191,7 @@ func (p *plan) override(fields string) error {
 	switch {
 	case len(p.Sites) < 1 || len(p.Sites) > 2 || p.Mounts < 4:
 		return errors.New("want one or two Sites, and at least four Mounts")
-	case p.Duration < time.Second || min(p.ReplyDelay, p.RequestTime, p.DiskLatency) < 0:
+	case p.Duration < time.Second || min(p.ReplyDelay, p.RequestTime, p.DiskLatency, p.Outage) < 0:
 		return errors.New("want times in nanoseconds: none negative, and a Duration of a second or more")
 	case p.Level != 0 && !p.canUpgrade():
 		return errors.New("a Level other than 0 needs two servers at each site")

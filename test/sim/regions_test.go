@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -21,6 +22,7 @@ type region struct {
 	file      string
 	id        uint64
 	off, size int
+	writes    *writeCounts // of the file
 
 	mu       sync.Mutex
 	writing  bool
@@ -28,6 +30,9 @@ type region struct {
 	promised uint64   // the newest version that was synced, or closed on a steady mount
 	inDoubt  []uint64 // versions whose write failed, and may take effect at any time
 }
+
+// writeCounts counts the writes that have begun and ended, to tell whether two overlap.
+type writeCounts struct{ begun, ended atomic.Int64 }
 
 func (g *region) String() string { return fmt.Sprintf("%s[%d+%d]", g.file, g.off, g.size) }
 
@@ -37,10 +42,10 @@ func startRegions(ctx context.Context, r *run) func(*mount) {
 	for _, s := range r.sites {
 		dir := s.steady[0].mkdir(cfs.RootIno, "regions-"+s.name)
 		for file := range 3 {
-			name, off := fmt.Sprint(s.name, file), 0
+			name, off, writes := fmt.Sprint(s.name, file), 0, new(writeCounts)
 			r.must(s.steady[0].writeFile(ctx, dir, name, 0, nil))
 			for range 3 {
-				g := &region{site: s, dir: dir, file: name, id: uint64(len(all)), off: off, size: (anySize(r.rng) + 7) &^ 7}
+				g := &region{site: s, dir: dir, file: name, id: uint64(len(all)), off: off, size: (anySize(r.rng) + 7) &^ 7, writes: writes}
 				all, off = append(all, g), off+g.size
 			}
 		}
@@ -79,6 +84,8 @@ func (g *region) write(ctx context.Context, m *mount, rng *rand.Rand) {
 	if version == 0 {
 		return
 	}
+	earlier := g.writes.ended.Load()
+	g.writes.begun.Add(1)
 	sync := rng.IntN(2) == 0 || !slices.Contains(g.site.steady, m)
 	err := m.withFile(ctx, g.dir, g.file, os.O_RDWR, func(f openFile) error {
 		_, err := f.WriteAt(ctx, content(g.id, version, g.size), uint64(g.off))
@@ -89,6 +96,10 @@ func (g *region) write(ctx context.Context, m *mount, rng *rand.Rand) {
 		return f.Sync(ctx)
 	})
 	g.site.note(m, err, "write version %d of %s, sync %t", version, g, sync)
+	if m.mayBeSuperseded(err) && !m.interrupted() && g.writes.begun.Load() == earlier+1 {
+		g.site.violated("%s lost version %d of %s, although no other mount wrote to the file", m.name, version, g)
+	}
+	g.writes.ended.Add(1)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.writing = false; err == nil {

@@ -129,6 +129,10 @@ func (r *run) execute() {
 		r.workers.Wait()
 		r.settle()
 	}
+	if s := pick(r.rng, r.sites...); r.Outage > 0 && !r.t.Failed() {
+		s.checkOutage(r.Outage)
+		r.settle()
+	}
 	for _, s := range r.sites {
 		s.checkConsistency()
 	}
@@ -165,7 +169,9 @@ func (r *run) underFaults() {
 	defer r.workers.Wait()
 	defer stop()
 	for _, s := range r.sites {
-		s.prepareCrashes()
+		if s.prepareCrashes(); s.has("outage") && s.Level == 0 { // At a lower level, it would end sessions.
+			s.outage = s.newOutage()
+		}
 	}
 	for _, name := range r.PairWorkloads {
 		r.checks = append(r.checks, pairWorkloads[name](ctx, r))
@@ -241,6 +247,9 @@ func (r *run) note(m *mount, err error, format string, args ...any) {
 	case err == nil:
 	case m.interrupted() && !errors.Is(err, errWrongContent):
 		r.allow(sessionLost)
+	case m.mayBeSuperseded(err):
+		r.allow(changeSuperseded)
+		add(&m.losses.mu, &m.losses.excused, step)
 	case !r.excuses(err):
 		r.violated("%s: %s: unexpected error: %v", m.name, step, err)
 	}

@@ -129,7 +129,7 @@ func TestSearchFindsPlantedFaults(t *testing.T) {
 	needOverlay(t)
 	for _, fault := range []string{
 		planted.LogNotSynced, planted.StaleRead, planted.DroppedReply, planted.LeaseIgnored, planted.RenameRace, planted.RangeIgnored,
-		planted.AttrsKept, planted.EntryKept, planted.PagesKept,
+		planted.AttrsKept, planted.EntryKept, planted.PagesKept, planted.ReplayUnchecked,
 	} {
 		t.Run(fault, func(t *testing.T) {
 			for o := range search(planted.Env + "=" + fault) {

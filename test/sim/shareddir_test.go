@@ -46,12 +46,16 @@ func (w *sharedDir) step(ctx context.Context, rng *rand.Rand) {
 
 // burst pauses after each change that was not queued, so that the leader finds slices to be faster.
 func (w *sharedDir) burst(ctx context.Context, m *mount, rng *rand.Rand) {
-	var changed []int
-	session, start := m.client.Session(), time.Now()
+	var changed, removed []int
+	before, start := m.contact(), time.Now()
 	for time.Since(start) < 500*time.Millisecond {
 		i := rng.IntN(len(w.balance))
 		changed = append(changed, i)
-		if queued := w.toggle(ctx, m, i); !queued {
+		delta, queued := w.toggle(ctx, m, i)
+		if queued && delta < 0 {
+			removed = append(removed, i)
+		}
+		if !queued {
 			time.Sleep(12 * time.Millisecond)
 		} else if m != w.steady[0] { // which may have the lease from mkdir
 			w.world.Log.Info(queuedInSharedDir)
@@ -59,16 +63,21 @@ func (w *sharedDir) burst(ctx context.Context, m *mount, rng *rand.Rand) {
 		time.Sleep(time.Millisecond)
 	}
 	err := m.SyncDir(ctx, w.dir)
-	if w.note(m, err, "sync the shared directory"); err != nil || m.crashed.Load() || m.client.Session() != session {
-		for _, i := range changed {
-			w.unknown[i].Store(true)
-		}
+	w.note(m, err, "sync the shared directory")
+	var unknown []int
+	if err != nil || m.crashed.Load() || m.client.Session() != before.session {
+		unknown = changed
+	} else if m.contact() != before { // Another mount may have removed the same files meanwhile.
+		unknown = removed
+	}
+	for _, i := range unknown {
+		w.unknown[i].Store(true)
 	}
 }
 
 // toggle removes a name if it exists, and otherwise creates it.
-func (w *sharedDir) toggle(ctx context.Context, m *mount, i int) (queued bool) {
-	name, delta := strconv.Itoa(i), int64(-1)
+func (w *sharedDir) toggle(ctx context.Context, m *mount, i int) (delta int64, queued bool) {
+	name, delta := strconv.Itoa(i), -1
 	_, err := m.Lookup(ctx, root, w.dir, name)
 	start := time.Now()
 	if err == nil {
@@ -78,14 +87,14 @@ func (w *sharedDir) toggle(ctx context.Context, m *mount, i int) (queued bool) {
 		err = m.withFile(ctx, w.dir, name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, func(openFile) error { return nil })
 	}
 	if kind := cfs.KindOf(err); kind == cfs.NotFound || kind == cfs.Exists {
-		return false // Another mount was first.
+		return 0, false // Another mount was first.
 	}
 	if w.note(m, err, "change shared name %s by %d", name, delta); err != nil {
 		w.unknown[i].Store(true)
-		return false
+		return 0, false
 	}
 	w.balance[i].Add(delta)
-	return time.Since(start) == 0
+	return delta, time.Since(start) == 0
 }
 
 func (w *sharedDir) check(m *mount) {

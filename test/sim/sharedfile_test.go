@@ -32,19 +32,20 @@ type sharedHandle struct {
 	*sharedFile
 	m        *mount
 	file     openFile
-	session  cfs.SessionID // at the open
+	opened   contact
 	appends  bool
 	unsynced []*fileChange
+	dirtied  contact // before the first unsynced write
 }
 
 // open returns nil after a failure.
 func (f *sharedFile) open(m *mount, flags int) *sharedHandle {
-	session := m.client.Session()
+	opened := m.contact()
 	file, err := m.Open(within(callTimeout), root, f.ino, flags)
 	if f.site.note(m, err, "open %s with flags %#x", f.name, flags); err != nil {
 		return nil
 	}
-	return &sharedHandle{sharedFile: f, m: m, file: file, session: session, appends: flags&os.O_APPEND != 0}
+	return &sharedHandle{sharedFile: f, m: m, file: file, opened: opened, appends: flags&os.O_APPEND != 0}
 }
 
 // cell returns the i-th cell of the change with the given index. Its first word names both.
@@ -69,7 +70,7 @@ func (h *sharedHandle) end(c *fileChange, err error) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	// The file is shorter than expected if earlier appends were lost.
-	if c.floats = c.floats && (err != nil || h.m.client.Session() != h.session); err == nil && !c.floats {
+	if c.floats = c.floats && (err != nil || h.m.contact() != h.opened); err == nil && !c.floats {
 		c.end = h.clock.Add(1)
 	}
 	h.site.note(h.m, err, "change %s: %+v", h.name, *c)
@@ -78,11 +79,14 @@ func (h *sharedHandle) end(c *fileChange, err error) bool {
 
 // write writes the cells [from, to). For an append, from is the expected size.
 func (h *sharedHandle) write(from, to int) bool {
-	c := &fileChange{from: from, to: to, floats: h.appends, volatile: !h.site.WriteThrough && !slices.Contains(h.site.steady, h.m)}
+	c := &fileChange{from: from, to: to, appends: h.appends, floats: h.appends, volatile: !h.site.WriteThrough && !slices.Contains(h.site.steady, h.m)}
 	index, start := h.begin(c), time.Now()
 	var data []byte
 	for i := range to - from {
 		data = append(data, h.cell(index, i)...)
+	}
+	if len(h.unsynced) == 0 {
+		h.dirtied = h.m.contact()
 	}
 	_, err := h.file.WriteAt(within(callTimeout), data, uint64(from*h.cellBytes))
 	if err == nil && time.Since(start) == 0 { // A commit would advance the simulated clock.
@@ -105,7 +109,15 @@ func (h *sharedHandle) truncate(size int) bool {
 func (h *sharedHandle) sync() bool {
 	err := h.file.Sync(within(callTimeout))
 	h.site.note(h.m, err, "sync %s", h.name)
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	for _, c := range h.unsynced {
+		if c.volatile && h.m.contact().absences != h.dirtied.absences {
+			// An append lands at the end that the file has when its mount returns.
+			if c.hiddenUntil = h.clock.Add(1); c.appends {
+				c.floats, c.end = true, never
+			}
+		}
 		c.volatile = c.volatile && err != nil
 	}
 	h.unsynced = nil
@@ -143,7 +155,7 @@ func (h *sharedHandle) decodeLocked(data []byte, cell int) *fileChange {
 	}
 	id := binary.LittleEndian.Uint64(data)
 	if index, i := int(id/maxCells), int(id%maxCells); index < len(h.history.changes) && bytes.Equal(data, h.cell(index, i)) {
-		if c := h.history.changes[index]; c.floats || c.from+i == cell {
+		if c := h.history.changes[index]; c.floats || c.appends && c.volatile || c.from+i == cell {
 			return c
 		}
 	}

@@ -27,6 +27,7 @@ type site struct {
 	fragile atomic.Pointer[mount]
 	spare   []*mount // replace it after a crash
 	mounts  []*mount // all of them
+	outage  *outage  // prepared for the fault of that name, or nil
 
 	clockJumps [8]atomic.Int64 // by node ID
 	// weakServer has the one device that faults may damage, so that no data is beyond repair.

@@ -1,0 +1,437 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/hostfs"
+	"github.com/claudefs/claudefs/internal/sim/simhost"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
+	"github.com/claudefs/claudefs/node"
+)
+
+const (
+	// sessionTimeout is how long others wait for a silent mount. A new leader starts that wait again.
+	sessionTimeout = 10 * time.Second
+	// waitSlack is what a call may take beyond that, and electionSlack what an election adds.
+	waitSlack, electionSlack = 2 * time.Second, 4 * time.Second
+	// jobSpread is the time over which the jobs of an outage start.
+	jobSpread = 20 * time.Millisecond
+)
+
+// temper is the worst that rivals do to a mount that is cut off.
+type temper int
+
+const (
+	harmless temper = iota
+	conflicting
+	fencing
+)
+
+// outage cuts a group of mounts off while they run tasks, and checks what their return leaves.
+type outage struct {
+	*site
+	rng   *rand.Rand
+	name  string // of its directory in the root
+	top   cfs.Ino
+	group []*mount
+	// calm is set if no other fault is active, so that times and reads can be judged too.
+	calm bool
+	// along is the machines that are cut off together with the group, and can reach it.
+	along    []*simhost.Machine
+	election bool          // the leader restarts during the cut
+	recut    time.Duration // the length of a second cut, during the replay
+	maxWait  time.Duration // of a rival
+
+	tempers     []temper // by mount
+	expired     []bool   // by an administrator, during the cut
+	tasks       []*task
+	clock       atomic.Int64
+	cut, healed atomic.Int64 // by the clock; healed is the first port's return
+	length      time.Duration
+	unchecked   atomic.Bool // another fault has failed a call
+}
+
+// newOutage prepares an outage. No fault may be active.
+func (s *site) newOutage() *outage {
+	o := &outage{site: s, rng: rand.New(rand.NewPCG(s.rng.Uint64(), 0)), name: fmt.Sprint("outage-", len(s.world.Machines()))}
+	o.top = s.steady[0].mkdir(cfs.RootIno, o.name)
+	o.healed.Store(never)
+	for range 1 + o.rng.IntN(3) {
+		o.group = append(o.group, s.mountOn(func(t testing.TB, cfg client.Config) *testcluster.Client {
+			host, err := s.Enrol(within(callTimeout), cfs.RoleClient)
+			s.must(err)
+			cfg.RecoveryDir = recoveryDir(host.Machine)
+			return host.NewClient(t, cfg)
+		}, client.Config{}))
+		o.tempers = append(o.tempers, pick(o.rng, harmless, conflicting, conflicting, fencing))
+	}
+	o.expired = make([]bool, len(o.group))
+	if o.rng.IntN(4) == 0 {
+		o.recut = pick(o.rng, time.Second, sessionTimeout+waitSlack)
+	}
+	return o
+}
+
+func recoveryDir(m *simhost.Machine) string { return m.Dir + "/recovery" }
+
+// startOutage is the fault "outage". It applies once in a run.
+func (t target) startOutage() func() {
+	o := t.outage
+	if o == nil {
+		return nil
+	}
+	t.outage = nil
+	if t.rng.IntN(2) == 0 {
+		o.along = append(o.along, t.fragile.Load().machine)
+	}
+	if len(t.Addrs) >= 3 && !t.has("change voters") && t.rng.IntN(2) == 0 {
+		o.along = append(o.along, t.server.Machine)
+	}
+	ctx, end := context.WithCancel(context.Background())
+	t.workers.Go(func() { o.play(func() { <-ctx.Done() }) })
+	return end
+}
+
+// checkOutage cuts a group of mounts off for some time, without any other fault.
+func (s *site) checkOutage(length time.Duration) {
+	if length > sessionLimit/2 {
+		s.setSessionLimit(0)
+		defer s.setSessionLimit(sessionLimit)
+	}
+	status, o := s.awaitHealthy(), s.newOutage()
+	o.calm, o.maxWait = true, sessionTimeout+waitSlack
+	switch leader, _ := s.leader(); o.rng.IntN(3) {
+	case 0:
+		o.election, o.maxWait = true, 2*sessionTimeout+electionSlack
+	case 1:
+		if survivesNode(status) {
+			o.along, o.maxWait = machines(leader), o.maxWait+electionSlack
+		}
+	}
+	o.play(func() { time.Sleep(length) })
+}
+
+// setSessionLimit restarts the servers with a limit. Zero is the default of 15 minutes.
+func (s *site) setSessionLimit(limit time.Duration) {
+	s.restartEach(func(cfg *node.Config) { cfg.Timeouts.SessionLimit = limit })
+}
+
+// play runs the outage. The cut ends when wait returns.
+func (o *outage) play(wait func()) {
+	ctx := within(20 * time.Minute)
+	defer o.unmount()
+	o.prepareTasks(ctx)
+	var calls sync.WaitGroup
+	defer func() {
+		for _, t := range o.tasks {
+			t.finish(ctx)
+		}
+		if !o.unchecked.Load() {
+			o.verify(ctx)
+		}
+	}()
+	if o.unchecked.Load() {
+		return
+	}
+	for _, t := range o.tasks {
+		for mount := range o.group {
+			delay := time.Duration(o.rng.Int64N(int64(jobSpread)))
+			calls.Go(func() {
+				time.Sleep(delay)
+				t.perform(ctx, mount, t.steps)
+			})
+		}
+	}
+	time.Sleep(pick(o.rng, 0, 0, time.Duration(o.rng.Int64N(int64(jobSpread))))) // Commits may be in flight.
+	start, ports := time.Now(), o.cutOff()
+	o.cut.Store(o.clock.Add(1))
+	for _, t := range o.tasks {
+		calls.Go(func() { t.compete(ctx) })
+	}
+	calls.Go(o.intervene)
+	wait()
+	o.healed.Store(o.clock.Add(1))
+	if o.reconnect(ports); o.recut > 0 {
+		time.Sleep(time.Duration(o.rng.Int64N(int64(pick(o.rng, 10*time.Millisecond, 300*time.Millisecond, 2*time.Second)))))
+		o.along = nil
+		ports = o.cutOff()
+		time.Sleep(o.recut)
+		o.reconnect(ports)
+	}
+	o.length = time.Since(start)
+	calls.Wait()
+}
+
+// cutOff returns a function for each machine that reconnects it.
+func (o *outage) cutOff() (ports []func()) {
+	inside := slices.Clone(o.along)
+	for _, m := range o.group {
+		inside = append(inside, m.machine)
+	}
+	outside := slices.DeleteFunc(o.world.Machines(), func(m *simhost.Machine) bool { return slices.Contains(inside, m) })
+	o.world.Log.Info("FAULT cut of "+o.name, "mounts", len(o.group), "others", len(o.along))
+	for _, m := range inside {
+		ports = append(ports, o.world.Partition([]*simhost.Machine{m}, outside))
+	}
+	return ports
+}
+
+func (o *outage) reconnect(ports []func()) {
+	pause := pick(o.rng, 0, 0, 500*time.Millisecond)
+	for n, i := range o.rng.Perm(len(ports)) {
+		if n > 0 {
+			time.Sleep(pause)
+		}
+		o.world.Log.Info("HEAL a port of " + o.name)
+		ports[i]()
+	}
+}
+
+// intervene restarts the leader, and expires a session, if the outage calls for that.
+func (o *outage) intervene() {
+	rng := rand.New(rand.NewPCG(o.Seed, uint64(o.top)))
+	time.Sleep(time.Duration(rng.Int64N(int64(sessionTimeout + waitSlack))))
+	if o.election && o.healed.Load() == never {
+		leader, _ := o.leader()
+		leader.Kill()
+		leader.Start()
+	}
+	for i, m := range o.group {
+		if o.calm && o.tempers[i] == fencing && o.healed.Load() == never && rng.IntN(5) == 0 {
+			_, err := o.Admin.ExpireSession(within(callTimeout), m.session)
+			o.world.Log.Info("COMMAND session expire", "client", m.name, "err", err)
+			if o.expired[i] = true; err != nil || o.healed.Load() != never {
+				o.unchecked.Store(true)
+			}
+		}
+	}
+}
+
+func (o *outage) prepareTasks(ctx context.Context) {
+	var ready sync.WaitGroup
+	for i := range (2 + o.rng.IntN(5)) * len(o.group) {
+		job := pick(o.rng, names(taskJobs)...)
+		t := &task{
+			outage: o, rng: rand.New(rand.NewPCG(o.rng.Uint64(), 0)), name: fmt.Sprint(i, "-", strings.ReplaceAll(job, " ", "-")),
+			job: taskJobs[job], mount: i % len(o.group), other: pick(o.rng, o.steady[:2]...),
+			cellBytes: pick(o.rng, 16, 16, 512, 4096, 16<<10), hot: o.rng.IntN(4),
+			calls: map[*taskStep]func(context.Context) error{}, files: map[int]openFile{},
+		}
+		if job == "strided" {
+			t.cellBytes = min(t.cellBytes, 4096)
+		}
+		o.tasks = append(o.tasks, t)
+		ready.Go(func() { o.excuse(o.group[t.mount], t.prepare(ctx), "prepare "+t.name) })
+	}
+	ready.Wait()
+}
+
+// excuse handles the result of a call that only another fault can fail.
+func (o *outage) excuse(m *mount, err error, what string) {
+	if o.note(m, err, "%s in %s", what, o.name); err != nil {
+		o.unchecked.Store(true)
+	}
+}
+
+// pickRival returns a rival that suits the job and the temper of its mount.
+func (t *task) pickRival() (string, taskRival) {
+	choices, temper := maps.Clone(bystanders), t.tempers[t.mount]
+	if temper != harmless && t.rng.IntN(2) == 0 || len(t.job.fences) > 0 && temper == fencing {
+		choices = maps.Clone(competitors)
+		choices["lock"] = (*task).takeLock
+	} else if t.otherFile != nil && t.rng.IntN(2) == 0 {
+		return "write beside", (*task).writeBeside
+	}
+	isMkdir := slices.ContainsFunc(t.steps, func(s *taskStep) bool { return s.what == "mkdir" })
+	if t.job.creates && temper != harmless && t.rng.IntN(2) == 0 { // Few others can find x.
+		choices = map[string]taskRival{"create": competitors["create"], "replace": competitors["replace"]}
+	}
+	maps.DeleteFunc(choices, func(name string, _ taskRival) bool {
+		fences := slices.Contains(t.job.fences, name)
+		if name == "create" && t.contested && len(t.steps) > 0 { // One of the two claims fails.
+			return false
+		}
+		return fences && temper != fencing || name == "lock" && !fences || isMkdir && competitors[name] != nil && name != "create"
+	})
+	if len(choices) == 0 {
+		choices = bystanders
+	}
+	name := pick(t.rng, names(choices)...)
+	return name, choices[name]
+}
+
+// compete makes the rival's call, mostly during the cut.
+func (t *task) compete(ctx context.Context) {
+	what, call := t.pickRival()
+	time.Sleep(3*jobSpread + time.Duration(t.rng.Int64N(int64(pick(t.rng, time.Second, 14*time.Second)))))
+	t.rival = rivalCall{what: what, interval: interval{t.clock.Add(1), never}, effect: noEffect}
+	t.since = time.Now()
+	err := call(t, ctx)
+	t.rival.end = t.clock.Add(1)
+	t.rival.conflicts = err == nil && competitors[what] != nil
+	t.rival.breaks = err == nil && slices.Contains(nameRivals, what)
+	t.world.Log.Info("STEP "+t.name+": rival: "+what, "at", t.other.name, "during", t.rival.interval, "err", err)
+	if kind := cfs.KindOf(err); kind != cfs.NotFound && kind != cfs.Exists && kind != cfs.Stale {
+		t.excuse(t.other, err, what)
+	}
+	if waited := time.Since(t.since); t.calm && waited > t.maxWait+t.recut {
+		t.violated("%s waited %v to %s in %s", t.other.name, waited, what, t.path())
+	}
+}
+
+// fenceOf judges what has become of a mount's session.
+func (o *outage) fenceOf(mount int) fence {
+	m, cut, healed := o.group[mount], o.cut.Load(), o.healed.Load()
+	// The first cut has made it absent, if it has learned of an absence or has lost its session.
+	wasAway := o.recut == 0 && (o.calm || len(o.Addrs) > 1) && (m.losses.absences.Load() > 0 || m.interrupted())
+	may, must := o.expired[mount] || !o.calm && o.length > sessionLimit/2, o.expired[mount]
+	for _, t := range o.tasks {
+		if t.mount != mount {
+			continue
+		}
+		r := &t.rival
+		may, must = may || r.tookLock, must || r.tookLock && r.end < healed
+		if len(t.job.fences) == 0 || !r.breaks || !t.job.creates {
+			continue
+		}
+		claim := &taskStep{} // It was made before the job.
+		if len(t.steps) > 0 {
+			claim = t.steps[0]
+		}
+		may = may || claim.start < cut || claim.end < healed || r.end > healed
+		must = must || wasAway && claim.err == nil && claim.end < r.start && r.end < healed
+	}
+	switch fenced := m.interrupted(); {
+	case fenced && !may:
+		o.violated("%s lost its session in %s, although no lock was taken and no claim was broken", m.name, o.name)
+	case must && !fenced:
+		o.violated("%s kept its session in %s, although it had to be fenced", m.name, o.name)
+	case must:
+		o.world.Log.Info(fencedMount)
+		return fencedWhileAway
+	case fenced:
+		return fencedLater
+	}
+	return notFenced
+}
+
+// verify waits for the replay, and judges its result.
+func (o *outage) verify(ctx context.Context) {
+	h := outageHistory{cut: o.cut.Load(), healed: o.healed.Load(), brief: o.calm && o.length < sessionTimeout-time.Second}
+	for _, m := range o.group {
+		_ = m.client.SyncAll(ctx) // It may report a loss.
+		// Only a request reveals that the session has ended.
+		o.excuse(m, errorOf(m.list(ctx, o.top)), "list")
+	}
+	time.Sleep(time.Second) // Recovery files get their paths.
+	for i := range o.group {
+		h.fences = append(h.fences, o.fenceOf(i))
+	}
+	for _, t := range o.tasks {
+		var err error
+		t.final, err = t.viewOn(ctx, o.steady[2])
+		o.excuse(o.steady[2], err, "read "+t.name)
+		own, err := t.viewOn(ctx, o.group[t.mount])
+		if o.excuse(o.group[t.mount], err, "read "+t.name); own != t.final && !o.unchecked.Load() {
+			o.violated("%s sees %q in %s, and others %q", o.group[t.mount].name, own, t.path(), t.final)
+		}
+		for i, step := range t.steps {
+			step.saved = step.kind == writesCell && slices.ContainsFunc(t.steps[i:], func(later *taskStep) bool {
+				return (later == step || step.cell >= 0 && later.kind == writesCell && later.cell == step.cell) && t.isSaved(later)
+			})
+			if kind := cfs.KindOf(step.err); step.err != nil && !o.calm && kind != cfs.NoSession && o.excuses(step.err) {
+				o.unchecked.Store(true)
+			}
+		}
+		h.tasks = append(h.tasks, &t.taskHistory)
+	}
+	if o.unchecked.Load() {
+		return
+	}
+	v, err := h.check()
+	if err != nil {
+		o.violated("%s: %v", o.name, err)
+	}
+	o.world.Log.Info("checked "+o.name, "verdict", fmt.Sprintf("%+v", v))
+	for i, n := range []int{v.replayed, v.conflicts, v.dependents} {
+		if n > 0 {
+			o.world.Log.Info([]string{replayedChange, lostToConflict, lostDependent}[i])
+		}
+	}
+	if o.calm {
+		o.checkReports()
+	}
+}
+
+// isSaved reports whether a recovery file has the data of a write. It must be under one of the
+// file's paths, unless another fault may have hidden those.
+func (t *task) isSaved(step *taskStep) bool {
+	m := t.group[step.mount].machine
+	return slices.ContainsFunc(findFiles(m, recoveryDir(m), ".ranges"), func(file string) bool {
+		file = strings.TrimSuffix(file, ".ranges")
+		data, _ := hostfs.ReadFile(file) // A missing file has no cells.
+		cells := t.decode(data)
+		named := strings.HasSuffix(filepath.Dir(file), t.path()) && strings.Contains(taskNames, path.Base(file))
+		if step.cell >= 0 {
+			cells = cells[min(step.cell, len(cells)):min(step.cell+1, len(cells))]
+		}
+		return (named || !t.calm) && strings.Contains(cells, string(step.letter))
+	})
+}
+
+// checkReports checks that the status and the events name each mount that has saved data.
+func (o *outage) checkReports() {
+	for i, m := range o.group {
+		if !slices.ContainsFunc(o.tasks, func(t *task) bool {
+			return slices.ContainsFunc(t.steps, func(s *taskStep) bool { return s.saved && s.mount == i })
+		}) {
+			continue
+		}
+		names := func(text string) bool {
+			return strings.Contains(text, m.name) && strings.Contains(text, "/"+o.name+"/")
+		}
+		o.await("the status and the events name the losses of "+m.name, 20*time.Second, func() bool {
+			status, err := o.Admin.Status(within(callTimeout))
+			events, eventsErr := o.Admin.ListEvents(within(callTimeout), admin.EventFilter{})
+			o.must(errors.Join(err, eventsErr))
+			return names(fmt.Sprint(status.Health.Reasons)) && names(fmt.Sprint(events))
+		})
+	}
+}
+
+// unmount spares the rest of the run the group's heartbeats.
+func (o *outage) unmount() {
+	for _, m := range o.group {
+		if m.kernel != nil {
+			m.kernel.Unmount()
+		}
+		_ = m.client.Close(within(callTimeout)) // It may report a loss.
+	}
+}
+
+// Each seed has other tasks, and another relation to the leader.
+func TestOutagesLoseOnlyConflicts(t *testing.T) {
+	simulate(t, threeServers(), func(r *run) {
+		for _, seconds := range []time.Duration{6, 15, 15, 15, 15, 15} {
+			r.sites[0].checkOutage(seconds * time.Second)
+		}
+		r.wantReached(replayedChange, lostToConflict)
+		r.sites[0].checkSessions()
+		r.sites[0].checkConsistency()
+	})
+}
