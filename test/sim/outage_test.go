@@ -96,9 +96,7 @@ func (t target) startOutage() func() {
 		return nil
 	}
 	t.outage = nil
-	if t.rng.IntN(2) == 0 {
-		o.along = append(o.along, t.fragile.Load().machine)
-	}
+	o.along = []*simhost.Machine{t.fragile.Load().machine} // It takes part in the other workloads.
 	if len(t.Addrs) >= 3 && !t.has("change voters") && t.rng.IntN(2) == 0 {
 		o.along = append(o.along, t.server.Machine)
 	}
@@ -226,6 +224,11 @@ func (o *outage) prepareTasks(ctx context.Context) {
 	var ready sync.WaitGroup
 	for i := range (2 + o.rng.IntN(5)) * len(o.group) {
 		job := pick(o.rng, names(taskJobs)...)
+		if i < len(o.group) && o.tempers[i] == fencing {
+			job = pick(o.rng, "lock", "claim", "mkdir", "lock file")
+		} else if i < len(o.group) { // Later changes of names may depend on its data.
+			job = pick(o.rng, "overwrite", "create", job)
+		}
 		t := &task{
 			outage: o, rng: rand.New(rand.NewPCG(o.rng.Uint64(), 0)), name: fmt.Sprint(i, "-", strings.ReplaceAll(job, " ", "-")),
 			job: taskJobs[job], mount: i % len(o.group), other: pick(o.rng, o.steady[:2]...),
@@ -251,9 +254,11 @@ func (o *outage) excuse(m *mount, err error, what string) {
 // pickRival returns a rival that suits the job and the temper of its mount.
 func (t *task) pickRival() (string, taskRival) {
 	choices, temper := maps.Clone(bystanders), t.tempers[t.mount]
-	if temper != harmless && t.rng.IntN(2) == 0 || len(t.job.fences) > 0 && temper == fencing {
+	if temper == fencing && slices.Contains(t.job.fences, "lock") {
+		return "lock", (*task).takeLock
+	}
+	if temper != harmless && t.rng.IntN(3) > 0 || len(t.job.fences) > 0 && temper == fencing {
 		choices = maps.Clone(competitors)
-		choices["lock"] = (*task).takeLock
 	} else if t.otherFile != nil && t.rng.IntN(2) == 0 {
 		return "write beside", (*task).writeBeside
 	}
@@ -266,7 +271,7 @@ func (t *task) pickRival() (string, taskRival) {
 		if name == "create" && t.contested && len(t.steps) > 0 { // One of the two claims fails.
 			return false
 		}
-		return fences && temper != fencing || name == "lock" && !fences || isMkdir && competitors[name] != nil && name != "create"
+		return fences && temper != fencing || isMkdir && competitors[name] != nil && name != "create"
 	})
 	if len(choices) == 0 {
 		choices = bystanders
