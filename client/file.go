@@ -59,6 +59,9 @@ func (c *Client) Open(ctx context.Context, i cfs.Ino, flags int) (*File, error) 
 	if err == nil && !f.n.reopen() {
 		err = f.n.opened(ctx, next)
 	}
+	if err == nil && f.writes() { // Its writes must not count as older than an absence that is over.
+		c.sessions.AwaitHeartbeat(ctx)
+	}
 	if err == nil && f.writes() && f.n.refusesChanges(ctx) && !isDeferred(ctx) {
 		err = cfs.E("open", cfs.ReadOnly, nil)
 	}

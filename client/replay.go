@@ -126,7 +126,7 @@ func (c *Client) lastLinks(all []*inode) map[cfs.Ino]cfs.Link {
 // flushIfAbsent commits the dirty data if the session may be absent, or is replaying. Another client
 // may have replaced that data, so it must not be laid over a response that has just arrived.
 func (n *inode) flushIfAbsent(ctx context.Context) error {
-	if until := n.c.leases.State().ExclusiveUntil; until == 0 || n.c.leases.Now() < until {
+	if !n.c.leases.MayBeAbsent() {
 		return nil
 	}
 	if err := n.flush(ctx); !errors.Is(err, cfs.NoSpace) { // Reads go on in a full cluster.

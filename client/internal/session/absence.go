@@ -99,6 +99,26 @@ func (m *Manager) noteAbsence(s *Session, asked *wirepb.Replay, reply *wirepb.He
 	return reply.Absence == 0
 }
 
+// AwaitHeartbeat waits, after a long silence, until the client knows whether its session is absent.
+// The caller has just reached the leader, so it gives up after about one heartbeat's timeout.
+func (m *Manager) AwaitHeartbeat(ctx context.Context) {
+	if !m.Leases.MayBeAbsent() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 6*HeartbeatEvery)
+	defer cancel()
+	for m.Leases.HeartbeatNow(); ctx.Err() == nil; {
+		beat := m.beats.Next()
+		if !m.Leases.MayBeAbsent() || m.Current().Absence() != 0 {
+			return
+		}
+		select {
+		case <-beat:
+		case <-ctx.Done():
+		}
+	}
+}
+
 // awaitAdmission waits until a command that was refused as cfs.Absent is worth sending again, and
 // makes it name the current absence.
 func (m *Manager) awaitAdmission(ctx context.Context, k *Command) error {

@@ -45,6 +45,7 @@ func (m *Manager) RunHeartbeats() {
 func (m *Manager) Heartbeat() error {
 	ctx, cancel := context.WithTimeout(m.ctx, 4*HeartbeatEvery)
 	defer cancel()
+	defer m.beats.Notify()
 	s, st := m.Current(), m.Leases.State()
 	req := &wirepb.Heartbeat{Session: uint64(s.ID), MapVersion: m.Maps.Current().Version, Epoch: st.Epoch, Space: s.Space.request()}
 	req.Gateway, req.Demand = m.Gateway.Load(), wire.RateLimitToPB(cfs.RateLimit{Ops: m.Ops.Demand(), Bytes: m.Bytes.Demand()})

@@ -160,6 +160,13 @@ func (s *LeaseState) IsLate(now int64) bool {
 	return s.ExclusiveUntil != 0 && now > s.ExclusiveUntil-int64(sessionTime-leaseTime)
 }
 
+// MayBeAbsent reports whether other clients may have stopped waiting for the session. It stays true
+// until the end of a replay.
+func (l *Leases) MayBeAbsent() bool {
+	until := l.State().ExclusiveUntil
+	return until != 0 && l.Now() >= until
+}
+
 // takeAcks returns the acknowledgements for the next Watch, and their state.
 func (l *Leases) takeAcks(now bool) (*LeaseState, []*wirepb.Ack) {
 	l.mu.Lock()

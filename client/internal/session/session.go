@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/internal/notify"
 	"github.com/claudefs/claudefs/internal/ratelimit"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -100,8 +101,9 @@ type Manager struct {
 
 	hooks    Hooks
 	current  atomic.Pointer[Session]
-	commands chan struct{} // a semaphore
-	opening  ctxsync.Mutex // held while a session is replaced
+	commands chan struct{}   // a semaphore
+	opening  ctxsync.Mutex   // held while a session is replaced
+	beats    notify.Notifier // after each heartbeat
 }
 
 // NewManager returns a Manager that needs Open or Resume. A nil boot is CLOCK_BOOTTIME.
