@@ -429,7 +429,46 @@ func (o *outage) unmount() {
 	}
 }
 
-// Each seed has other tasks, and another relation to the leader.
+// An open that waits during the cut is answered before a heartbeat reveals the absence.
+func TestWriteAfterReturnIsNoConflict(t *testing.T) {
+	simulate(t, threeServers(), func(r *run) {
+		s := r.sites[0]
+		for i := range 5 { // The order of the two depends on when they are retried.
+			name, m := fmt.Sprint(i), s.newMount()
+			s.put(name, []byte("old"))
+			heal := r.world.Isolate(m.machine)
+			time.Sleep(noticeTime)
+			s.put(name, []byte("new"))
+			time.AfterFunc(time.Duration(i)*300*time.Millisecond, heal)
+			r.must(m.writeFile(within(callTimeout), cfs.RootIno, name, 0, []byte("newest")))
+			s.steady[1].wantContent(name, []byte("newest"))
+		}
+	})
+}
+
+func TestSupersededChmodDropsNoNames(t *testing.T) {
+	simulate(t, threeServers(), func(r *run) {
+		s, ctx := r.sites[0], within(callTimeout)
+		m, other := s.fragile.Load(), s.steady[0]
+		dir := m.mkdir(cfs.RootIno, "dir")
+		r.must(m.writeFile(ctx, dir, "file", 0, []byte("data")))
+		file, err := m.Lookup(ctx, root, dir, "file")
+		r.must(err)
+		heal := r.world.Isolate(m.machine)
+		r.must(m.SetAttr(ctx, root, file.Ino, cfs.SetMode, cfs.Attr{Mode: jobMode}))
+		r.must(m.writeAndClose(ctx, dir, "later", []byte("result")))
+		r.must(errorOf(other.resolve(ctx, "dir/file")))
+		r.must(other.SetAttr(ctx, root, file.Ino, cfs.SetMode, cfs.Attr{Mode: rivalMode}))
+		heal()
+		_ = m.client.SyncAll(ctx) // It may report the lost mode.
+		file, err = other.GetAttr(ctx, file.Ino)
+		data, readErr := other.readFile(ctx, dir, "later")
+		if r.must(errors.Join(err, readErr)); file.Mode&cfs.ModePerm != rivalMode || string(data) != "result" {
+			r.violated("the mode is %o, and the later file has %q", file.Mode, data)
+		}
+	})
+}
+
 func TestOutagesLoseOnlyConflicts(t *testing.T) {
 	simulate(t, threeServers(), func(r *run) {
 		for _, seconds := range []time.Duration{6, 15, 15, 15, 15, 15} {

@@ -81,6 +81,7 @@ var taskJobs = map[string]taskJob{
 		return nil
 	}},
 	"publish": {script: func(t *task, _ context.Context) error {
+		t.initial.open = noFile
 		t.create('t', 0)
 		t.write(t.mount, 0)
 		t.close(t.mount)

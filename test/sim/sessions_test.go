@@ -105,8 +105,12 @@ func TestContestedSessionLeavesRecoveryFiles(t *testing.T) {
 				s.replaceLeader()
 				r.must(contest(s))
 				heal()
-				if err := f.Sync(within(callTimeout)); !errors.Is(err, cfs.NoSession) {
-					r.violated("fsync in a lost session returned %v", err)
+				want := cfs.NoSession
+				if name == "write" {
+					want = cfs.Superseded
+				}
+				if err := f.Sync(within(callTimeout)); !errors.Is(err, want) || silent.interrupted() != (want == cfs.NoSession) {
+					r.violated("fsync returned %v, want %v; session lost: %t", err, want, silent.interrupted())
 				}
 				time.Sleep(time.Second)
 				s.steady[2].wantContent("file", []byte("old"))
