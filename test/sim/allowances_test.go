@@ -53,8 +53,8 @@ var (
 	restriperEnabled = newAllowance("a drain needed the restriper", 1)
 
 	// No notification lowers the kernel's size or sets its mode, and it may discard any reply.
-	missedTruncation = newAllowance("kernel limit: a reply with the size after a truncation was discarded", 35)
-	wrongRefusal     = newAllowance("kernel limit: a reply with a wider permission was discarded", 35)
+	missedTruncation = newAllowance("kernel limit: a reply with the size after a truncation was discarded", 30)
+	wrongRefusal     = newAllowance("kernel limit: a reply with a wider permission was discarded", 30)
 )
 
 // limit returns how many of some seeds may need the allowance: its share, and two standard

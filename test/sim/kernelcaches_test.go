@@ -75,20 +75,15 @@ func TestMappingWithoutLeaseFollowsWrites(t *testing.T) {
 	})
 }
 
-func (s *site) newMountWithoutLeases() *mount { return s.newProxiedMount(forwardWithoutLease) }
-
-func forwardWithoutLease(ctx context.Context, call *testcluster.Call) (wire.Response, error) {
-	var q wirepb.Query
-	if call.Op != wire.OpQuery || call.Decode(&q) != nil {
-		return call.Forward(ctx, nil, nil)
-	}
-	q.Epoch = 0
-	return call.Forward(ctx, &q, nil)
-}
-
-// newProxiedMount returns a mount whose calls pass through forward.
-func (s *site) newProxiedMount(forward func(context.Context, *testcluster.Call) (wire.Response, error)) *mount {
-	proxy, err := s.NewProxy(forward)
+func (s *site) newMountWithoutLeases() *mount {
+	proxy, err := s.NewProxy(func(ctx context.Context, call *testcluster.Call) (wire.Response, error) {
+		var q wirepb.Query
+		if call.Op != wire.OpQuery || call.Decode(&q) != nil {
+			return call.Forward(ctx, nil, nil)
+		}
+		q.Epoch = 0
+		return call.Forward(ctx, &q, nil)
+	})
 	s.must(err)
 	return s.mountOn(func(t testing.TB, cfg client.Config) *testcluster.Client {
 		cfg = proxy.Direct.ClientConfig(cfg)

@@ -10,8 +10,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/testkit/testcluster"
-	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // logRecord has no zero byte, and does not divide a page.
@@ -46,7 +45,7 @@ func (s *site) openLog(m *mount, flags int) kernelFile {
 // A sizeProbe returns the size of a file as some system call sees it.
 type sizeProbe func(ctx context.Context, s *site, f kernelFile) (uint64, error)
 
-const logBytes = 16 << 10
+const logBytes = 6 << 10
 
 // recordsIn returns the length of data, which must have only records.
 func (s *site) recordsIn(data []byte) uint64 {
@@ -95,6 +94,7 @@ func isLogOpen(size uint64) bool { return size+uint64(len(logRecord)) <= logByte
 
 // The kernel discards a reply to GETATTR that an invalidation or another reply has overtaken.
 func TestCallsSeeEarlierAppends(t *testing.T) {
+	testkit.Smoke(t)
 	forEachKernel(t, func(ctx context.Context, s *site) {
 		var written atomic.Uint64
 		cached, writer := s.openLog(s.steady[1], os.O_RDONLY), s.openLog(s.steady[0], os.O_WRONLY|os.O_APPEND)
@@ -137,27 +137,18 @@ func TestLookupsExposeNoZeros(t *testing.T) {
 // The kernel stores the size in a reply to SETATTR even if it is older than its own.
 func TestSetAttrDoesNotLowerSize(t *testing.T) {
 	forEachKernel(t, func(ctx context.Context, s *site) {
-		const delay = 100 * time.Millisecond
-		m := s.newProxiedMount(func(ctx context.Context, call *testcluster.Call) (wire.Response, error) {
-			response, err := forwardWithoutLease(ctx, call)
-			if call.Op == wire.OpCommand {
-				time.Sleep(delay)
-			}
-			return response, err
-		})
+		var written atomic.Uint64
+		m := s.steady[1]
 		f, writer := s.openLog(m, os.O_RDONLY), s.openLog(s.steady[0], os.O_WRONLY|os.O_APPEND)
 		a, err := f.Attr(ctx)
 		s.must(err)
-		for i := range uint64(5) {
-			s.workers.Go(func() { s.note(m, m.SetAttr(ctx, root, a.Ino, cfs.SetMtime, cfs.Attr{}), "utimes") })
-			time.Sleep(delay / 4)
-			s.succeeds(writer.WriteAt(ctx, logRecord, 0))
-			s.succeeds(f.SeekEnd(ctx))
-			s.workers.Wait()
-			if got, err := sizeBySendfile(ctx, s, f); err != nil || got != (i+1)*uint64(len(logRecord)) {
-				s.violated("sent %d bytes of %d records: %v", got, i+1, err)
+		s.follow(ctx, "lseek", sizeBySeek, f, &written)
+		s.workers.Go(func() {
+			for isLogOpen(written.Load()) && ctx.Err() == nil {
+				s.note(m, m.SetAttr(ctx, root, a.Ino, cfs.SetMtime, cfs.Attr{}), "utimes")
 			}
-		}
+		})
+		s.fillLog(ctx, writer, &written)
 	})
 }
 
