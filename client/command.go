@@ -3,8 +3,8 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/metacache"
@@ -22,7 +22,8 @@ func (c *Client) do(ctx context.Context, cred cfs.Cred, ops ...cfs.Op) ([]cfs.Re
 	for {
 		s := c.sessions.Current()
 		res, unsure, err := c.doIn(ctx, s, cred, ops)
-		if errors.Is(err, cfs.NoSession) && !unsure && c.sessions.Current() != s {
+		// Only the outermost kind counts: a command must not outlive the lost data that it followed.
+		if cfs.KindOf(err) == cfs.NoSession && !unsure && c.sessions.Current() != s {
 			continue // it was not executed, so retry it in the new session
 		}
 		return res, err
@@ -162,6 +163,7 @@ func (c *Client) reread(i cfs.Ino) {
 
 // askLeased is like ask, and requests leases. The answer may be cached under the grant.
 func (c *Client) askLeased(ctx context.Context, q *cfs.Query) (*cfs.Answer, metacache.Grant, error) {
+	defer c.queue.NoteQuery(time.Now())
 	// Wait before the grant is taken: queued operations that commit after that would void it.
 	if err := c.queue.AwaitQuery(ctx, q); err != nil {
 		return nil, metacache.Grant{}, err
@@ -175,6 +177,7 @@ func (c *Client) askLeased(ctx context.Context, q *cfs.Query) (*cfs.Answer, meta
 
 // ask sends a query after the queued operations that it depends on; see session.Conn.Query.
 func (c *Client) ask(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
+	defer c.queue.NoteQuery(time.Now())
 	if err := c.queue.AwaitQuery(ctx, q); err != nil {
 		return nil, err
 	}

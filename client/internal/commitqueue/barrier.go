@@ -49,6 +49,7 @@ type closedData struct {
 	stalls         uint64               // how often a full cluster has blocked the first entry
 	stallsNotified uint64
 	nextPoll       time.Time // of a queue that lags
+	late           lateCalls
 }
 
 // Close queues a barrier for the dirty data of a file. The caller must call Release.
@@ -108,7 +109,8 @@ func (q *Queue) Release(b *Barrier, lost error) {
 	q.resizeLocked(b, 0)
 	q.risks[b.risk]--
 	if b.entry.state = finished; lost != nil {
-		q.failAfterLocked(b.entry.num, cfs.Errorf("commit", cfs.IO, "the data of a file that was closed earlier was lost: %w", lost))
+		q.late.lostAt, q.late.err = time.Now(), cfs.Errorf("commit", cfs.IO, "the data of a file that was closed earlier was lost: %w", lost)
+		q.failAfterLocked(b.entry.num, q.late.err)
 	}
 	if q.trimLocked(); len(q.commits) > 0 || len(q.order) > 0 && q.order[0].num <= q.due {
 		ctxsync.Signal(q.wake)

@@ -41,7 +41,7 @@ func (q *Queue) Admit(ctx context.Context, d Direct) (leave func(), err error) {
 	}
 	if !slices.ContainsFunc(d.Ops, changesName) {
 		err = q.awaitLocked(ctx, false, func() uint64 { return q.lastLocked(d.Inodes...) })
-	} else if slices.ContainsFunc(q.order, holdsUp) {
+	} else if err = q.late.check(); err == nil && slices.ContainsFunc(q.order, holdsUp) {
 		err = q.passGateLocked(ctx, &Entry{Ops: d.Ops, Victim: d.Victim})
 	}
 	if err != nil {
