@@ -446,6 +446,40 @@ func TestWriteAfterReturnIsNoConflict(t *testing.T) {
 	})
 }
 
+// The call that creates the marker waits during the cut: in the client if the kernel needs no
+// request for its path, and otherwise in a lookup.
+func TestWaitingMarkerFollowsLostData(t *testing.T) {
+	for _, library := range []bool{false, true} {
+		p := threeServers()
+		p.Library = library
+		simulate(t, p, func(r *run) {
+			s := r.sites[0]
+			markers := s.steady[0].mkdir(cfs.RootIno, "markers")
+			for i := range 4 {
+				ctx, name, m := within(callTimeout), fmt.Sprint(i), s.newMount()
+				dir := m.mkdir(cfs.RootIno, name)
+				r.must(m.writeFile(ctx, dir, "result", 0, []byte("old")))
+				r.must(errorOf(m.GetAttr(ctx, markers)))
+				heal := r.world.Isolate(m.machine)
+				r.must(m.writeAndClose(ctx, dir, "result", []byte("lost")))
+				r.workers.Go(func() {
+					time.Sleep(time.Duration(i) * 300 * time.Millisecond)
+					r.must(s.steady[1].writeFile(ctx, dir, "result", 0, []byte("newer")))
+					if i%2 == 0 {
+						r.must(errorOf(s.Admin.ExpireSession(ctx, m.session)))
+					}
+					heal()
+				})
+				err := errorOf(m.Mkdir(ctx, root, markers, name, 0o755))
+				r.workers.Wait()
+				if _, found := s.steady[2].Lookup(ctx, root, markers, name); err == nil || found == nil {
+					r.violated("marker %s has overtaken lost data: mkdir returned %v, and a lookup %v", name, err, found)
+				}
+			}
+		})
+	}
+}
+
 func TestSupersededChmodDropsNoNames(t *testing.T) {
 	simulate(t, threeServers(), func(r *run) {
 		s, ctx := r.sites[0], within(callTimeout)
