@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/internal/printable"
-	"github.com/claudefs/claudefs/wire"
 )
 
 // checkReplicas reports the voters that are up, but that the cluster cannot count on.
@@ -62,7 +62,7 @@ func (h *Health) checkLinks(v *survey) {
 // checkLosses warns of the clients that have recently lost changes.
 func (h *Health) checkLosses(v *survey) {
 	for _, l := range v.Reply.Losses {
-		text, summary := wire.DescribeLoss(string(l.Client), l)
+		text, summary := loss.Describe(string(l.Client), l)
 		h.warn(stepLoss, "%s", text)
 		h.Reasons[len(h.Reasons)-1].Summary = summary
 	}

@@ -29,8 +29,8 @@ const (
 	ReplayEnable ReplayStep = iota + 1
 	ReplayDisable
 	// ReplayAdmit admits the session {Index: the last log index that its client heard of, Value: the
-	// little-endian ClaimIDs of its uncommitted operations}. It is Conflict if another session has broken
-	// one of its claims.
+	// little-endian ClaimIDs of its uncommitted operations}. It is Conflict if another session has
+	// broken one of its claims.
 	ReplayAdmit
 	// ReplayEnd ends the absence {Index}. Any other absence is Conflict.
 	ReplayEnd

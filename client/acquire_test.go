@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/testkit"
@@ -62,7 +64,11 @@ func testWriteBehindAcquiresExistingDirectory(t *testing.T) {
 		dir := cl.listedDir(t, c, files)
 		before := commands()
 		for k := range files {
-			untar(t, c, dir, fmt.Sprint("new ", k), []byte("content"))
+			a, err := mkfile(unclaimed(t), c, dir, fmt.Sprint("new ", k))
+			must(t, err)
+			f := c.OpenNew(a, unix.O_WRONLY)
+			write(t, f, []byte("content"), 0)
+			must(t, f.Close(ctx))
 		}
 		must(t, c.SyncDir(ctx, dir))
 		if n := commands() - before; n > files/5 {
@@ -144,7 +150,7 @@ func TestLargeDirectoryIsAcquired(t *testing.T) {
 		cl := newCluster(t, oneDevice)
 		first, dir := cl.mountWriteBehind(t)
 		link := func(c *client.Client, i int) error {
-			_, err := c.Create(t.Context(), me, dir, fmt.Sprint(i), cfs.ModeSymlink|0o777, 0, "target", true)
+			_, err := c.Create(unclaimed(t), me, dir, fmt.Sprint(i), cfs.ModeSymlink|0o777, 0, "target", true)
 			return err
 		}
 		for i := range 7000 {
@@ -218,7 +224,7 @@ func TestBusyClientsBatchChangesInOneDirectory(t *testing.T) {
 					name, before := fmt.Sprint(rank, "-", i), commands()
 					_, errDir := c.GetAttr(ctx, dir)
 					_, errLookup := c.Lookup(ctx, dir, name)
-					_, err := c.Create(ctx, cfs.Cred{}, dir, name, cfs.ModeRegular|0o644, 0, "", true)
+					_, err := c.Create(unclaimed(t), cfs.Cred{}, dir, name, cfs.ModeRegular|0o644, 0, "", true)
 					if errDir != nil || !errors.Is(errLookup, cfs.NotFound) || err != nil {
 						t.Errorf("%s: %v, %v, %v", name, errDir, errLookup, err)
 					}

@@ -96,6 +96,9 @@ func (n *inode) updateClosesLocked() {
 
 // releaseClosesLocked releases all barriers, because their data is lost with an error, or deleted.
 func (n *inode) releaseClosesLocked(lost error) {
+	if lost != nil && len(n.closes) > 0 {
+		n.c.incomplete.add(n.c.salvage.parent(n.ino), lost)
+	}
 	for _, c := range n.closes {
 		n.c.queue.Release(c.barrier, lost)
 	}

@@ -175,7 +175,7 @@ func ReturnLease(ctx context.Context, c *Client, i cfs.Ino) error { return c.ret
 func LateCreateReply(c *Client) func(a *cfs.Attr, isNew bool) {
 	s := c.sessions.Current()
 	g := c.local.grant(s)
-	return func(a *cfs.Attr, isNew bool) { c.exclusive.adopt(s, a, cfs.RootIno, g, isNew) }
+	return func(a *cfs.Attr, isNew bool) { c.exclusive.adopt(s, &cfs.Result{Attr: *a}, cfs.RootIno, g, isNew) }
 }
 
 // The write-behind queue.

@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	losses "github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/internal/notify"
-	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -34,24 +34,24 @@ type lossReport struct {
 }
 
 // add extends a report that the leader has yet to accept, or starts the next.
-func (r *lossReport) add(losses []reportedLoss) {
-	if len(losses) == 0 {
+func (r *lossReport) add(changes []reportedLoss) {
+	if len(changes) == 0 {
 		return
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	l := &wirepb.Loss{Cause: wire.LossText(losses[0].cause.Error())}
+	l := &wirepb.Loss{Cause: losses.Text(changes[0].cause.Error())}
 	if r.loss != nil && !r.loss.Repeated {
 		l = proto.CloneOf(r.loss)
 	}
 	seen := map[string]bool{}
-	for _, lost := range losses {
+	for _, lost := range changes {
 		if !seen[lost.path] {
-			if seen[lost.path], l.Files = true, l.Files+1; len(l.Paths) < wire.MaxLossPaths {
-				l.Paths = append(l.Paths, wire.LossText(lost.path))
+			if seen[lost.path], l.Files = true, l.Files+1; len(l.Paths) < losses.MaxPaths {
+				l.Paths = append(l.Paths, losses.Text(lost.path))
 			}
 		}
-		l.RecoveryDir = wire.LossText(cmp.Or(lost.recoveryDir, string(l.RecoveryDir)))
+		l.RecoveryDir = losses.Text(cmp.Or(lost.recoveryDir, string(l.RecoveryDir)))
 	}
 	l.Number = r.loss.GetNumber() + 1
 	r.loss, r.at = l, time.Now()
@@ -64,7 +64,7 @@ func (r *lossReport) next(newEpoch bool) *wirepb.Loss {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	age := time.Since(r.at)
-	if r.loss == nil || r.loss.Repeated && (!newEpoch || age > wire.LossMemory) {
+	if r.loss == nil || r.loss.Repeated && (!newEpoch || age > losses.Memory) {
 		return nil
 	}
 	l := proto.CloneOf(r.loss)

@@ -169,10 +169,15 @@ func (c *Client) Create(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name st
 	if target != "" {
 		op.Value = []byte(target)
 	}
-	if a, ok, err := c.writeBehind.create(ctx, cred, op); ok || err != nil {
-		return a, err
-	}
-	return c.commitCreate(ctx, cred, op)
+	var a cfs.Attr
+	err := c.incomplete.guard(dir, func() (err error) {
+		var queued bool
+		if a, queued, err = c.writeBehind.create(ctx, cred, op); !queued && err == nil {
+			a, err = c.commitCreate(ctx, cred, op)
+		}
+		return err
+	})
+	return a, err
 }
 
 // Unclaimed is the key of a context whose value is true for an exclusive Create that stands for an
@@ -233,7 +238,11 @@ func (c *Client) Link(ctx context.Context, cred cfs.Cred, i, dir cfs.Ino, name s
 			return cfs.Attr{}, err
 		}
 	}
-	a, _, err := c.entryOp(ctx, cred, cfs.Op{Kind: cfs.OpLink, Ino: i, Dir: dir, Name: name, Claim: c.claims(ctx)})
+	var a cfs.Attr
+	err := c.incomplete.guard(dir, func() (err error) {
+		a, _, err = c.entryOp(ctx, cred, cfs.Op{Kind: cfs.OpLink, Ino: i, Dir: dir, Name: name, Claim: c.claims(ctx)})
+		return err
+	})
 	if err == nil && nameless {
 		n.linked()
 	}
@@ -354,15 +363,18 @@ func (c *Client) RenameIf(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name 
 func (c *Client) rename(ctx context.Context, cred cfs.Cred, op cfs.Op) error {
 	n, err := c.prepareRename(ctx, &op)
 	if err != nil {
+		_ = c.incomplete.take(op.Dir) // The job has its error.
 		return err
 	}
-	if ok, err := c.writeBehind.rename(ctx, cred, op); ok || err != nil {
+	return c.incomplete.guard(op.NewDir, func() error {
+		if ok, err := c.writeBehind.rename(ctx, cred, op); ok || err != nil {
+			return err
+		}
+		if err = c.renameNow(ctx, cred, op); err != nil && n != nil {
+			return cmp.Or(n.takeLoss(), err)
+		}
 		return err
-	}
-	if err = c.renameNow(ctx, cred, op); err != nil && n != nil {
-		return cmp.Or(n.takeLoss(), err)
-	}
-	return err
+	})
 }
 
 // doHolding runs an operation that may remove the last link of the inode that dir's name resolves to.

@@ -150,8 +150,8 @@ func (n *inode) supersededLocked(w *commit, err error) {
 		}
 		return
 	}
-	if n.gone && !n.queued.storeFirst || n.c.removals.includes(n.ino) { // This client deletes the file anyway.
-		err = nil
+	if n.gone && !n.queued.storeFirst || n.c.removals.includes(n.ino) {
+		err = nil // This client deletes the file anyway.
 	}
 	if len(d.chunks) == 0 && (d.sent.mask|d.pending.mask)&cfs.SetSize == 0 {
 		n.releaseClosesLocked(nil) // Later changes of names depend on data, not on modes or times.

@@ -75,6 +75,13 @@ func (s *salvage) nameLocked(i cfs.Ino, name cfs.Link) {
 	s.names[i] = name
 }
 
+// parent returns the directory of an inode as of the last incident, or 0.
+func (s *salvage) parent(i cfs.Ino) cfs.Ino {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.names[i].Dir
+}
+
 // add saves bytes of a file. Without any, it records that attribute changes are lost.
 func (s *salvage) add(i cfs.Ino, off uint64, data []byte, cause error) {
 	s.mu.Lock()

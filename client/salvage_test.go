@@ -27,8 +27,9 @@ func TestEachSessionLossHasItsOwnRecoveryFile(t *testing.T) {
 			_, err := f.Write(deferred, []byte(page), 5)
 			wantKind(t, err, cfs.NoSession)
 			wantKind(t, c.WritesLost(inoOf(f), before), cfs.NoSession)
+			time.Sleep(time.Second) // The file gets its path.
 		}
-		paths, err := filepath.Glob(filepath.Join(dir, "*", "*[0-9]"))
+		paths, err := filepath.Glob(filepath.Join(dir, "*", "f"))
 		if err != nil || len(paths) != 2 {
 			t.Fatalf("the recovery files are %q (%v), want two", paths, err)
 		}

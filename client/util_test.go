@@ -165,6 +165,12 @@ func withTimeout(t testing.TB, d time.Duration) context.Context {
 	return ctx
 }
 
+// unclaimed returns the context of a create without O_EXCL, which is buffered even in a directory
+// that another client has changed.
+func unclaimed(t testing.TB) context.Context {
+	return context.WithValue(t.Context(), client.Unclaimed{}, true)
+}
+
 // untar creates a file as tar does, without an fsync.
 func untar(t *testing.T, c *client.Client, dir cfs.Ino, name string, data []byte) cfs.Ino {
 	t.Helper()

@@ -187,8 +187,9 @@ func (c *Client) SyncDir(ctx context.Context, dir cfs.Ino) error {
 	if err := c.queue.Await(ctx, dir); err != nil {
 		return err
 	}
+	incomplete := c.incomplete.take(dir)
 	if n := c.inodes.find(dir); n != nil {
-		return n.takeError()
+		return cmp.Or(n.takeError(), incomplete)
 	}
-	return nil
+	return incomplete
 }

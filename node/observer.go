@@ -16,6 +16,7 @@ import (
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/durable"
 	"github.com/claudefs/claudefs/internal/hostfs"
+	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/internal/version"
 	"github.com/claudefs/claudefs/node/internal/events"
 	"github.com/claudefs/claudefs/node/internal/presence"
@@ -64,7 +65,7 @@ func (o *observer) Heartbeat(m *wirepb.Heartbeat, from *wire.Peer) {
 		o.history.Add(wire.EventFailure, "client %q removes files before it has stored earlier closed ones, because the cluster is full", from.Name)
 	}
 	if m.Loss != nil && from != nil {
-		text, summary := wire.DescribeLoss(from.Name, m.Loss)
+		text, summary := loss.Describe(from.Name, m.Loss)
 		o.history.Record(&wirepb.Event{Kind: wire.EventFailure, Text: text, Summary: summary})
 	}
 	switch r := o.clients.Recovery(m); {

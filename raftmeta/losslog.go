@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -36,22 +37,22 @@ func (l *lossLog) add(id cfs.SessionID, client string, m *wirepb.Loss, now time.
 		}
 		l.entries = slices.Delete(l.entries, i, i+1)
 	}
-	bounded := func(b []byte) []byte { return wire.LossText(string(b)) }
-	kept := &wirepb.Loss{Number: m.Number, Files: m.Files, Cause: bounded(m.Cause), RecoveryDir: bounded(m.RecoveryDir), Client: wire.LossText(client)}
-	for _, p := range m.Paths[:min(len(m.Paths), wire.MaxLossPaths)] {
+	bounded := func(b []byte) []byte { return loss.Text(string(b)) }
+	kept := &wirepb.Loss{Number: m.Number, Files: m.Files, Cause: bounded(m.Cause), RecoveryDir: bounded(m.RecoveryDir), Client: loss.Text(client)}
+	for _, p := range m.Paths[:min(len(m.Paths), loss.MaxPaths)] {
 		kept.Paths = append(kept.Paths, bounded(p))
 	}
-	age := time.Duration(min(m.AgeMs, uint64(wire.LossMemory.Milliseconds()))) * time.Millisecond
+	age := time.Duration(min(m.AgeMs, uint64(loss.Memory.Milliseconds()))) * time.Millisecond
 	l.entries = append(l.entries[max(0, len(l.entries)+1-maxLosses):], lossEntry{id, kept, now.Add(-age)})
 	return !m.Repeated
 }
 
-// recent returns the reports of the last wire.LossMemory. The caller must not change them.
+// recent returns the reports of the last loss.Memory. The caller must not change them.
 func (l *lossLog) recent(now time.Time) (losses []*wirepb.Loss) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range l.entries {
-		if now.Sub(e.at) < wire.LossMemory {
+		if now.Sub(e.at) < loss.Memory {
 			losses = append(losses, e.loss)
 		}
 	}

@@ -50,8 +50,8 @@ func (k *replayKeeper) state(id cfs.SessionID) (replays bool, absence uint64) {
 	return replays, absence
 }
 
-// beat handles the heartbeat of a session that is not suspended, and returns its absence afterwards.
-// It ends a session that must not replay.
+// beat handles the heartbeat of a session that is not suspended, and returns its absence
+// afterwards. It ends a session that must not replay.
 func (k *replayKeeper) beat(ctx context.Context, m *wirepb.Heartbeat) (absence uint64, err error) {
 	if n := len(m.Replay.GetClaims()); n > cfs.MaxClaimIDs {
 		return 0, cfs.Errorf("heartbeat", cfs.BadRequest, "%d claims exceed the limit of %d", n, cfs.MaxClaimIDs)

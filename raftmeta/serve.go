@@ -193,38 +193,11 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 			n.cfg.observeHeartbeat(&m, r.Peer)
 			return wire.Response{Body: reply}, control.CommitAs(ctx, n.raftLog, "end session", cfs.Op{Kind: cfs.OpExpireSession, Sess: id})
 		}
-		if err := confine(n, r.Peer, (*tenants.Gate).Heartbeat, &m); err != nil {
+		var err error
+		if reply, err = n.sessionBeat(ctx, ls, &m, r.Peer, arrived); err != nil {
 			return wire.Response{}, err
 		}
-		absence, err := ls.replays.beat(ctx, &m)
-		if err != nil {
-			return wire.Response{}, err
-		}
-		reply.Absence, reply.Index = absence, applied
-		epoch, known := ls.leases.beat(&m, arrived)
-		if !known {
-			return wire.Response{}, cfs.Errorf("heartbeat", cfs.NoSession, "session %d is unknown or expired", id)
-		}
-		if m.Gateway != nil {
-			if err := ls.recordGateway(id, m.Gateway, r.Peer); err != nil {
-				return wire.Response{}, err
-			}
-		}
-		if m.Loss != nil && (r.Peer == nil || !ls.losses.add(id, r.Peer.Name, m.Loss, arrived)) {
-			m.Loss = nil // It needs no event.
-		}
-		n.cfg.observeHeartbeat(&m, r.Peer)
-		ls.sessions.noteUnreachable(id, m.Unreachable, n.Map())
-		grant, err := ls.reserve(ctx, id, m.Space)
-		if err != nil {
-			return wire.Response{}, err
-		}
-		share, err := ls.tenants.Share(r.Peer, id, wire.RateLimitFromPB(m.Demand))
-		if err != nil {
-			return wire.Response{}, err
-		}
-		reply.Space, reply.Share = grant, wire.RateLimitToPB(share)
-		reply.Epoch, reply.LeaseMs = epoch, uint32(n.cfg.LeaseTime.Milliseconds())
+		reply.Index = applied
 	}
 	if m.Node != nil {
 		if err := ls.topology.Heartbeat(&m, r.Peer); err != nil {
@@ -234,6 +207,43 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 	reply.MapVersion, reply.InlineFull = n.Map().Version, ls.inlineFull.Load()
 	reply.Syncing, reply.MetadataFull = ls.syncs.Load() > 0, n.metadataFull()
 	return wire.Response{Body: reply}, nil
+}
+
+// sessionBeat handles the heartbeat of a session that has been renewed, and goes on.
+func (n *Node) sessionBeat(ctx context.Context, ls *leaderState, m *wirepb.Heartbeat, p *wire.Peer, arrived time.Time) (*wirepb.HeartbeatReply, error) {
+	id := cfs.SessionID(m.Session)
+	if err := confine(n, p, (*tenants.Gate).Heartbeat, m); err != nil {
+		return nil, err
+	}
+	absence, err := ls.replays.beat(ctx, m)
+	if err != nil {
+		return nil, err
+	}
+	epoch, known := ls.leases.beat(m, arrived)
+	if !known {
+		return nil, cfs.Errorf("heartbeat", cfs.NoSession, "session %d is unknown or expired", id)
+	}
+	if m.Gateway != nil {
+		if err := ls.recordGateway(id, m.Gateway, p); err != nil {
+			return nil, err
+		}
+	}
+	if m.Loss != nil && (p == nil || !ls.losses.add(id, p.Name, m.Loss, arrived)) {
+		m.Loss = nil // It needs no event.
+	}
+	n.cfg.observeHeartbeat(m, p)
+	ls.sessions.noteUnreachable(id, m.Unreachable, n.Map())
+	grant, err := ls.reserve(ctx, id, m.Space)
+	if err != nil {
+		return nil, err
+	}
+	share, err := ls.tenants.Share(p, id, wire.RateLimitFromPB(m.Demand))
+	if err != nil {
+		return nil, err
+	}
+	return &wirepb.HeartbeatReply{
+		Space: grant, Share: wire.RateLimitToPB(share), Epoch: epoch, LeaseMs: uint32(n.cfg.LeaseTime.Milliseconds()), Absence: absence,
+	}, nil
 }
 
 // authorizeQuery checks the peer's role, and that the session in the query is the peer's.

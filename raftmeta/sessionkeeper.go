@@ -37,9 +37,9 @@ const (
 // heartbeat resumes it. Both steps go through the log, so that a new leader neither waits for a
 // suspended session nor ends a resumed one early.
 //
-// A suspended session ends after Config.SessionLimit, or when another client needs one of its locks.
-// If its client can replay, it is absent (see replayKeeper), and gives up its leases and space
-// without ending. Otherwise it keeps them, and ends when another client needs them.
+// A suspended session ends after Config.SessionLimit, or when another client needs one of its
+// locks. If its client can replay, it is absent (see replayKeeper), and gives up its leases and
+// space without ending. Otherwise it keeps them, and ends when another client needs them.
 type sessionKeeper struct {
 	sessionTable
 	log    control.Log

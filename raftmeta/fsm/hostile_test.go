@@ -43,9 +43,16 @@ func hostileRun(t *testing.T, a anything, kinds []cfs.OpKind, outcomes map[strin
 	for _, s := range sessions {
 		h.create(s, string(rune('a'+s)))
 	}
+	var absence uint64
+	if a.IntN(2) == 0 { // The first session replays.
+		step := func(s cfs.ReplayStep) cfs.Op { return cfs.Op{Kind: cfs.OpReplay, Sess: sessions[0], Flags: uint32(s)} }
+		h.do(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelReplay})
+		absence = h.do(0, step(cfs.ReplayEnable), cfs.Op{Kind: cfs.OpSuspendSession, Sess: sessions[0], Value: Suspension{}.Encode()},
+			cfs.Op{Kind: cfs.OpSuspendSession, Sess: sessions[0]}, step(cfs.ReplayAdmit)).Index
+	}
 	for range 1000 {
 		s := sessions[a.IntN(len(sessions))]
-		c := &cfs.Command{Session: s, LowWater: h.seq[s], Ops: make([]cfs.Op, 1+a.IntN(4)*a.IntN(2))}
+		c := &cfs.Command{Session: s, Absence: absence, LowWater: h.seq[s], Ops: make([]cfs.Op, 1+a.IntN(4)*a.IntN(2))}
 		for i := range c.Ops {
 			op := &c.Ops[i]
 			a.fill(reflect.ValueOf(op).Elem())

@@ -20,9 +20,15 @@ func exerciseSuspension(t *testing.T, m *cluster.Mount) {
 	must(t, os.WriteFile(path, nil, 0o644))
 	must(t, m.Remount(t.Context())) // The leader does not list files under an exclusive lease.
 	must(t, os.WriteFile(path, []byte("data"), 0o644))
+	dir := filepath.Join(m.Point, "absent")
+	must(t, os.Mkdir(dir, 0o755))
+	for _, name := range []string{"a", "b"} { // From cfs.LevelReplay on, what is buffered is replayed.
+		must(t, os.WriteFile(filepath.Join(dir, name), []byte(name), 0o644))
+	}
 	m.Pause()
 	time.Sleep(12 * time.Second)
 	m.Resume()
 	time.Sleep(time.Second)
 	must(t, os.Remove(path))
+	must(t, os.RemoveAll(dir))
 }

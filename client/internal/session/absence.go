@@ -60,7 +60,7 @@ func (a *absence) update(asked *wirepb.Replay, reply *wirepb.HeartbeatReply) (be
 	return reply.Absence != 0 && reply.Absence != old
 }
 
-// refused records that a command which named an absence was refused. The admission is then repeated.
+// refused has the admission repeated, if a refused command has named the current absence.
 func (a *absence) refused(id uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

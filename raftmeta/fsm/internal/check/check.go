@@ -211,7 +211,7 @@ func (c *checker) absences() {
 	})
 	c.counter(schema.Absences, uint64(len(since)))
 	c.sized(schema.PrefixTouched, 25, func(k, _ []byte) {
-		if id := cfs.SessionID(schema.Uint64(k[1:])); since[id] != schema.Uint64(k[9:]) && !c.ended(id) {
+		if id := cfs.SessionID(schema.Uint64(k[1:])); since[id] != schema.Uint64(k[9:]) && !c.has(schema.EndedKey(id)) {
 			c.fault("changed entry %x belongs to no absence", k)
 		}
 	})
