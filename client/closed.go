@@ -97,7 +97,7 @@ func (n *inode) updateClosesLocked() {
 // releaseClosesLocked releases all barriers, because their data is lost with an error, or deleted.
 func (n *inode) releaseClosesLocked(lost error) {
 	if lost != nil && len(n.closes) > 0 {
-		n.c.incomplete.add(n.c.salvage.parent(n.ino), lost)
+		n.c.incomplete.add(markerDirs(n.ino, n.c.salvage.knownLink), lost)
 	}
 	for _, c := range n.closes {
 		n.c.queue.Release(c.barrier, lost)

@@ -88,7 +88,10 @@
 // condition that the file still ends at its offset, and moves otherwise. [Client.SetLock] also
 // commits dirty data and revalidates the inode.
 //
-// # Expired sessions
+// # Outages
+//
+// After an outage of 10 s, others no longer wait for the session's leases. The client then replays
+// what it has buffered, and loses only what conflicts with their changes (replay.go).
 //
 // Every handle of a file that had locks in an expired session fails writes with EIO until it is
 // closed, and each lock owner's next request fails once. Data stored through a mapping is not

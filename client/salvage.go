@@ -75,11 +75,12 @@ func (s *salvage) nameLocked(i cfs.Ino, name cfs.Link) {
 	s.names[i] = name
 }
 
-// parent returns the directory of an inode as of the last incident, or 0.
-func (s *salvage) parent(i cfs.Ino) cfs.Ino {
+// knownLink returns the name of an inode as of the last incident.
+func (s *salvage) knownLink(i cfs.Ino) (cfs.Link, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.names[i].Dir
+	l, ok := s.names[i]
+	return l, ok
 }
 
 // add saves bytes of a file. Without any, it records that attribute changes are lost.

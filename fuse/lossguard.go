@@ -131,8 +131,7 @@ func (g *lossGuard) checkVouch(ctx context.Context, i cfs.Ino) error {
 	if g == nil {
 		return nil
 	}
-	loss, ok := g.losses.Get(g.key(i))
-	if !ok {
+	if _, ok := g.losses.Get(g.key(i)); !ok {
 		return nil
 	}
 	err := g.checkIncomplete(ctx, i)
@@ -140,7 +139,7 @@ func (g *lossGuard) checkVouch(ctx context.Context, i cfs.Ino) error {
 		err = errChangesLost
 	}
 	if err != nil {
-		g.report(ctx, handover.NamesKey(loss.Volume)) // The job knows of the loss now.
+		g.report(ctx, handover.NamesKey(0)) // The job knows of the loss now.
 	}
 	return err
 }
@@ -154,30 +153,19 @@ func (g *lossGuard) checkSyncFS(r *request) error {
 	if _, ok := g.losses.Get(handover.MountKey()); !ok || syscallOf(r.pid) == unix.SYS_SYNC || !g.report(r, handover.MountKey()) {
 		return nil
 	}
-	for _, key := range g.losses.Keys(handover.ScopeNames) {
-		g.report(r, key)
-	}
+	g.report(r, handover.NamesKey(0))
 	return errChangesLost
 }
 
 // checkNewName is called before a name is added to a directory. The name could mark earlier work as
-// complete, so it fails once for each job that may have lost data or names in the volume.
+// complete, so it fails once for each job if data or names were lost in or below the directory.
 func (g *lossGuard) checkNewName(ctx context.Context, dir cfs.Ino) error {
 	if err := g.checkFence(ctx); err != nil {
 		return err
 	}
-	for _, key := range g.losses.Keys(handover.ScopeNames) {
-		loss, _ := g.losses.Get(key)
-		job := g.jobOf(ctx, loss)
-		if job == laterSessions || !g.losses.IsNew(key, job) {
-			continue
-		}
-		if a, err := g.b.GetAttr(ctx, dir); err != nil {
-			return gone(err)
-		} else if a.Volume == loss.Volume {
-			g.losses.MarkSeen(key, job)
-			return errNameOrder
-		}
+	loss, ok := g.losses.Get(handover.NamesKey(cfs.Ino(g.key(dir).ID)))
+	if ok && g.jobOf(ctx, loss) != laterSessions && g.report(ctx, handover.NamesKey(0)) {
+		return errNameOrder
 	}
 	return nil
 }

@@ -37,6 +37,7 @@ func TestLossIsReportedOnceToEachJob(t *testing.T) {
 	fs, losses := newFileSystem(newMemFS().backend(), testLogger(t), NewMetrics(nil)), handover.NewLosses()
 	losses.Put(handover.MountKey(), loss)
 	losses.Put(handover.NamesKey(0), loss)
+	losses.Put(handover.NamesKey(cfs.RootIno), loss)
 	fs.guardLosses(losses)
 	header := func(pid uint32) gofuse.InHeader {
 		return gofuse.InHeader{NodeId: uint64(cfs.RootIno), Caller: gofuse.Caller{Pid: pid}}

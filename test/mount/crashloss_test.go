@@ -66,7 +66,7 @@ func TestRecoveredMountReportsLosses(t *testing.T) {
 }
 
 func loseClosedFiles(t *testing.T, c *cluster.Cluster, other string) {
-	harness.Admin(t, c, "volume", "create", "/apart")
+	must(t, os.Mkdir(other+"/apart", 0o755))
 	m, data := newRecoverable(t, c), posixcheck.Content(1, 1<<20)
 	second, takeOver, third, monitor, job := m.prepare(), m.prepare("--takeover"), m.prepare(), startJob(t), startJob(t)
 	at := func(name string) string { return m.point + "/d/" + name }
@@ -94,7 +94,7 @@ func loseClosedFiles(t *testing.T, c *cluster.Cluster, other string) {
 
 	harness.AwaitText(t, c, "events", m.point+`" lost work with its daemon (files and directories with unsynced changes: 8,`)
 	if !job("touch %s/apart/done", m.point) || job("touch %s", at("done")) || !job("touch %s", at("done")) {
-		t.Error("a new name must fail once, and only in the volume that has lost data")
+		t.Error("a new name must fail once, and only in the directory that has lost data")
 	}
 	if monitor("sync %s", at("log")) || monitor("sync %s", at("")) || !monitor("sync %s %s", at("log"), at("")) {
 		t.Error("another job's fsync must fail once")

@@ -118,7 +118,7 @@ func TestLocksAreReplacedAndExclusiveOnesComeFirst(t *testing.T) {
 }
 
 func TestLossesSurviveSuccessors(t *testing.T) {
-	losses, want := NewLosses(), Loss{Ticks: 5, Volume: 6, Incomplete: true, MtimeNS: -7}
+	losses, want := NewLosses(), Loss{Ticks: 5, Incomplete: true, MtimeNS: -7}
 	losses.UnknownPast = true
 	losses.Put(InodeKey(3), want)
 	losses.MarkSeen(InodeKey(3), 100)

@@ -15,14 +15,15 @@ type Scope uint8
 const (
 	// ScopeInode is a file or directory that has lost a change.
 	ScopeInode Scope = iota
-	// ScopeNames is a volume in which later changes of names depend on a lost change.
+	// ScopeNames is a directory in which a new name could mark a lost change as complete. ID 0
+	// stands for all of them, because a job gets only one such error.
 	ScopeNames
 	// ScopeMount is the mount, if it has lost anything.
 	ScopeMount
 	scopes
 )
 
-// LossKey names a loss. ID is an inode, a volume or 0, according to Scope.
+// LossKey names a loss. ID is an inode or 0, according to Scope.
 type LossKey struct {
 	Scope Scope
 	ID    uint64
@@ -31,8 +32,8 @@ type LossKey struct {
 // InodeKey returns the key of an inode's loss.
 func InodeKey(i cfs.Ino) LossKey { return LossKey{ScopeInode, uint64(i)} }
 
-// NamesKey returns the key of a volume's loss.
-func NamesKey(v cfs.VolumeID) LossKey { return LossKey{ScopeNames, uint64(v)} }
+// NamesKey returns the key of a ScopeNames loss.
+func NamesKey(dir cfs.Ino) LossKey { return LossKey{ScopeNames, uint64(dir)} }
 
 // MountKey returns the key of the mount's loss.
 func MountKey() LossKey { return LossKey{Scope: ScopeMount} }
@@ -40,8 +41,7 @@ func MountKey() LossKey { return LossKey{Scope: ScopeMount} }
 // Loss describes changes that were lost with a daemon.
 type Loss struct {
 	// Ticks is the time of the recovery, in the unit of the start times in /proc/PID/stat.
-	Ticks  uint64
-	Volume cfs.VolumeID
+	Ticks uint64
 	// Incomplete is set for a file that has lost data, and had never been synced.
 	Incomplete bool
 	// MtimeNS is the mtime of an incomplete file at the recovery.
@@ -78,7 +78,7 @@ func (s *Snapshot) Losses() *Losses {
 	t.UnknownPast = !s.isComplete() || s.flags&flagUnknownPast != 0
 	bySlot := map[Slot]*lossEntry{}
 	for slot, r := range s.all(kindLoss) {
-		e := &lossEntry{Loss: Loss{r.ID, cfs.VolumeID(r.Arg), r.Marked, int64(r.Extra)}, reported: map[Job]Slot{}}
+		e := &lossEntry{Loss: Loss{r.ID, r.Marked, int64(r.Extra)}, reported: map[Job]Slot{}}
 		if Scope(r.Mode) < scopes {
 			t.all[r.Mode][uint64(r.Ino)], bySlot[slot] = e, e
 		}
@@ -112,7 +112,7 @@ func (t *Losses) SetLog(l *Log) {
 func (t *Losses) logLocked(key LossKey, e *lossEntry) {
 	e.slot = t.log.add(record{
 		Kind: kindLoss, Mode: uint8(key.Scope), Ino: cfs.Ino(key.ID),
-		Marked: e.Incomplete, Arg: uint32(e.Volume), ID: e.Ticks, Extra: uint64(e.MtimeNS),
+		Marked: e.Incomplete, ID: e.Ticks, Extra: uint64(e.MtimeNS),
 	})
 }
 

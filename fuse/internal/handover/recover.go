@@ -147,12 +147,18 @@ func (r *Recovery) addLosses(ctx context.Context, next Successor, pending map[cf
 	for i, p := range inodes {
 		g.Go(func() error {
 			a, err := next.Client.GetAttr(ctx, i)
+			var markerDirs []cfs.Ino
+			if p&(client.PendingOrdered|client.PendingData) != 0 { // An open file may be closed unchecked.
+				if markerDirs = next.Client.MarkerDirs(ctx, i); a.IsDir() {
+					markerDirs = append(slices.DeleteFunc(markerDirs, func(d cfs.Ino) bool { return d == cfs.RootIno }), i)
+				}
+			}
 			mu.Lock()
 			defer mu.Unlock()
 			if k := cfs.KindOf(err); k == cfs.Stale || k == cfs.NotFound {
 				r.Losses.Remove(InodeKey(i)) // If its creation was lost, its directory reports that.
 			} else if p != 0 {
-				r.addLoss(i, &a, p, next.Ticks)
+				r.addLoss(i, &a, p, markerDirs, next.Ticks)
 			}
 			return ctx.Err()
 		})
@@ -164,14 +170,16 @@ func (r *Recovery) addLosses(ctx context.Context, next Successor, pending map[cf
 	return err
 }
 
-func (r *Recovery) addLoss(i cfs.Ino, a *cfs.Attr, p client.Pending, ticks uint64) {
+func (r *Recovery) addLoss(i cfs.Ino, a *cfs.Attr, p client.Pending, markerDirs []cfs.Ino, ticks uint64) {
 	loss, _ := r.Losses.Get(InodeKey(i))
-	if loss.Ticks, loss.Volume = ticks, a.Volume; p&client.PendingUnsynced != 0 {
+	if loss.Ticks = ticks; p&client.PendingUnsynced != 0 {
 		loss.Incomplete, loss.MtimeNS = true, a.MtimeNS
 	}
 	r.Losses.Put(InodeKey(i), loss)
-	if p&(client.PendingOrdered|client.PendingData) != 0 { // An open file may be closed unchecked.
-		r.Losses.Put(NamesKey(a.Volume), Loss{Ticks: ticks, Volume: a.Volume})
+	if len(markerDirs) > 0 {
+		for _, dir := range append(markerDirs, 0) {
+			r.Losses.Put(NamesKey(dir), Loss{Ticks: ticks})
+		}
 	}
 	r.LostInodes = append(r.LostInodes, i)
 }
