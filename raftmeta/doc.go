@@ -31,6 +31,7 @@
 //	servicelog.go the node as the services see it; confchange.go changes the Raft membership
 //	services.go  requests for the services; admin.go dispatches the administrator's verbs
 //	sessionkeeper.go when a silent session ends; sessiontable.go has the timers
+//	replaykeeper.go the return of an absent session; losslog.go has what clients could not commit
 //	top.go       what a node has done, for people who look at it
 //	locks.go     waits for locks, and whether they would ever end
 //	members.go   who votes, and changes of that
@@ -76,8 +77,8 @@
 // a handler. Services propose as clients do, and never hold a lock that the Raft loop takes while
 // they do. Only the control loop changes nodes, devices and jobs, also for an administrator.
 // Lock order: lockWaits.turn, then a view of the state, then lockWaits.mu; the loop
-// takes lockWaits.mu only briefly. It waits for leases.mu only when sessions begin or end: otherwise
-// it and the heartbeats leave their work to deferredWork if that lock is busy.
+// takes lockWaits.mu only briefly. It waits for leases.mu only when sessions or absences begin or
+// end. Otherwise it and the heartbeats leave their work to deferredWork if that lock is busy.
 // sessionTable.mu is a leaf, which may be taken under leases.mu or ledger.mu.
 //
 // # Session invariants
