@@ -32,7 +32,7 @@ func (f *found) op(i int) {
 		f.inode(op, op.Dir)
 	}
 	// With Lease, the state machine checks the exclusive leases of both directories.
-	if op.Kind.Recalls(cfs.RecallsNewEntry) && op.NewDir != op.Dir && !op.Lease {
+	if op.Kind.Recalls(cfs.RecallsNewEntry) && op.NewDir != op.Dir && (!op.Lease || f.c.Absence != 0) {
 		f.inode(op, op.NewDir)
 	}
 	var attr cfs.Attr
@@ -76,8 +76,9 @@ func (f *found) op(i int) {
 
 // inode looks whether another owns an inode, and is its attributes. The one whose exclusive lease
 // the operation claims to have is not looked at: the machine refuses it where that is not so.
+// During a replay, another session may have acquired it.
 func (f *found) inode(op *cfs.Op, i cfs.Ino) (a cfs.Attr) {
-	if fenced, ok := fsm.Fenced(op); f.err != nil || ok && fenced == i {
+	if fenced, ok := fsm.Fenced(op); f.err != nil || ok && fenced == i && f.c.Absence == 0 {
 		return a
 	}
 	if a, f.err = fsm.Inode(f.v, i); f.err != nil || a.Ino == 0 {

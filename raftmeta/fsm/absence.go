@@ -168,7 +168,7 @@ func (a absenceTable) noteChange(n *schema.Inode, aspects ...schema.Aspect) {
 		if n.Changes == nil {
 			n.Changes = new(schema.Changes)
 		}
-		n.Changes[aspect].Record(a.sess, a.Index)
+		n.Changes.Aspects[aspect].Record(a.sess, a.Index)
 	}
 }
 
@@ -187,17 +187,39 @@ func (a absenceTable) noteEntry(dir *schema.Inode, name string, claimant cfs.Ses
 			a.put(claimant, r)
 		}
 	}
-	if dir.Owner != claimant {
-		a.touch(dir, name)
+	a.touch(dir, name, claimant)
+}
+
+// touch records a name for the absent sessions that had a directory's lease, and so may have claimed
+// it, apart from one. The empty name stands for the removal of the directory.
+func (a absenceTable) touch(dir *schema.Inode, name string, except cfs.SessionID) {
+	for _, id := range [...]cfs.SessionID{dir.Owner, dir.Absentee()} {
+		if id == a.sess || id == except {
+			continue
+		}
+		if r := a.absence(id); r.Since != 0 {
+			a.Put(schema.TouchedKey(id, r.Since, cfs.ClaimID(dir.Ino, name)), []byte{schema.RecordVersion})
+		}
 	}
 }
 
-// touch records a name for the absent holder of a directory's lease, who may have claimed it. The
-// empty name stands for the removal of the directory.
-func (a absenceTable) touch(dir *schema.Inode, name string) {
-	if r := a.absence(dir.Owner); r.Since != 0 && dir.Owner != a.sess {
-		a.Put(schema.TouchedKey(dir.Owner, r.Since, cfs.ClaimID(dir.Ino, name)), []byte{schema.RecordVersion})
+// vacate reports whether the session may acquire a directory that no present session has leased. It
+// records an absent holder in the inode, which has room for one.
+func (a absenceTable) vacate(dir *schema.Inode) bool {
+	if a.since != 0 {
+		return false
 	}
+	if a.absence(dir.Owner).Since == 0 {
+		return true
+	}
+	if earlier := dir.Absentee(); earlier != dir.Owner && a.absence(earlier).Since != 0 {
+		return false
+	}
+	if dir.Changes == nil {
+		dir.Changes = new(schema.Changes)
+	}
+	dir.Changes.Absentee = dir.Owner
+	return true
 }
 
 // rival returns another session that has changed the entries of dir within cfs.ContestTime, or 0.

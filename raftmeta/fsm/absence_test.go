@@ -271,6 +271,31 @@ func TestTouchedEntriesAreReaped(t *testing.T) {
 	}
 }
 
+func TestDirectoryOfAbsentSessionCanBeAcquired(t *testing.T) {
+	o := newOutage(t)
+	claim := o.queuedCreation("lock", true)
+	acquire := func(s cfs.SessionID) cfs.SessionID {
+		return o.do(s, cfs.Op{Kind: cfs.OpAcquire, Ino: o.dir, Exclusive: true}).Results[0].Attr.Owner
+	}
+	o.suspend()
+	second := o.do(0, cfs.Op{Kind: cfs.OpOpenSession, Hold: true}).Results[0].Session
+	if acquire(second) != second {
+		t.Error("the second session has not got the lease")
+	}
+	o.do(0, cfs.Op{Kind: cfs.OpSuspendSession, Sess: second, Value: Suspension{}.Encode()})
+	if acquire(o.other) == o.other {
+		t.Error("the directory has forgotten one of two absent holders")
+	}
+	o.do(o.other, o.creation("lock"), o.unlinking("lock"))
+	if k := o.admit(claim); k != cfs.Conflict {
+		t.Errorf("admission with a broken claim: %v", k)
+	}
+	if o.admit(); o.late(o.queuedCreation("g", false)).Kind != cfs.KindOK {
+		t.Error("the first holder cannot replay")
+	}
+	o.wantConsistent()
+}
+
 func TestAcquireNamesRecentRival(t *testing.T) {
 	o := newOutage(t)
 	rival := func() cfs.SessionID {

@@ -39,7 +39,7 @@ func (c lateCheck) check(op *cfs.Op) cfs.Kind {
 // changed reports whether another session has changed one of the aspects during the absence.
 func (c lateCheck) changed(n *schema.Inode, aspects ...schema.Aspect) bool {
 	return n.Changes != nil && slices.ContainsFunc(aspects, func(a schema.Aspect) bool {
-		_, at := n.Changes[a].Except(c.sess)
+		_, at := n.Changes.Aspects[a].Except(c.sess)
 		return at > c.since
 	})
 }

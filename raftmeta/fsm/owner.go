@@ -45,19 +45,10 @@ func Behind(r Reader, dir cfs.Ino, name string) (cfs.Attr, error) {
 }
 
 func (vw *view) owner(a *cfs.Attr) cfs.SessionID {
-	if id := vw.leaseHolder(a); vw.absence(id).Absence == 0 {
-		return id
-	}
-	return 0
-}
-
-// leaseHolder is like owner, but includes an absent session. That keeps its lease on a directory,
-// so that the entries which others change there are recorded for it.
-func (vw *view) leaseHolder(a *cfs.Attr) cfs.SessionID {
 	if a.Owner == 0 {
 		return 0
 	}
-	if _, open := vw.Get(schema.SessionKey(a.Owner)); !open {
+	if _, open := vw.Get(schema.SessionKey(a.Owner)); !open || vw.absence(a.Owner).Absence != 0 {
 		return 0
 	}
 	return a.Owner
@@ -92,10 +83,11 @@ func (t *tx) fenced(op *cfs.Op) cfs.Kind {
 	return cfs.KindOK
 }
 
-// has reports that the session has the exclusive lease of an inode.
+// has reports whether the session has the exclusive lease of an inode, or had it when its absence
+// began.
 func (t *tx) has(i cfs.Ino) bool {
 	n, ok := t.inode(i)
-	return ok && t.sess != 0 && n.Owner == t.sess
+	return ok && t.sess != 0 && (n.Owner == t.sess || t.since != 0 && n.Absentee() == t.sess)
 }
 
 // acquire gives the session the exclusive lease of a directory, where it can. It never fails: what is changed in the
@@ -105,7 +97,7 @@ func (t *tx) acquire(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if !ok {
 		return cfs.KindOK
 	}
-	if op.Exclusive && n.IsDir() && n.Nlink > 0 && t.leaseHolder(&n.Attr) == 0 && t.since == 0 {
+	if op.Exclusive && n.IsDir() && n.Nlink > 0 && t.owner(&n.Attr) == 0 && t.absences.vacate(n) {
 		n.Owner = t.sess
 		t.putInode(n)
 	}

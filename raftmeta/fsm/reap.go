@@ -29,7 +29,7 @@ func (t *tx) destroy(n *schema.Inode) {
 	t.images.dying.ino, t.images.dying.cover = n.Ino, n.Cover()
 	t.images.preserveInode(n)
 	if n.IsDir() {
-		t.absences.touch(n, "")
+		t.absences.touch(n, "", 0)
 	}
 	if n.IsVolumeRoot {
 		v := t.volume(n.Volume)

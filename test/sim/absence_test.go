@@ -181,6 +181,27 @@ func TestConflictLosesTheFileAndItsDependants(t *testing.T) {
 	}
 }
 
+// A job that is restarted on another machine buffers its changes in the same directory.
+func TestReplayRecallsTheDirectoryFromItsNextHolder(t *testing.T) {
+	withAwayJob(t, threeServers(), func(j *awayJob) {
+		j.cut()
+		j.closeFile("late", "data")
+		j.closeFile("both", "older")
+		files := []string{"first=data", "late=data", "both=newer"}
+		for i := range 5 {
+			j.site.must(j.other.writeFile(within(callTimeout), j.dir, fmt.Sprint(i), 0, nil))
+			files = append(files, fmt.Sprint(i, "="))
+		}
+		heal := j.site.world.Isolate(j.other.machine)
+		j.site.must(j.other.writeAndClose(within(time.Second), j.dir, "both", []byte("newer")))
+		time.AfterFunc(4*time.Second, heal)
+		j.comeBack(true)
+		time.Sleep(5 * time.Second)
+		j.want(files...)
+		j.wantRecovered("both", "older")
+	})
+}
+
 func TestLateUnlinkSparesNewerData(t *testing.T) {
 	withAwayJob(t, threeServers(), func(j *awayJob) {
 		j.cut()

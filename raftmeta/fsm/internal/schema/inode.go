@@ -159,9 +159,10 @@ func (e *Encoder) extension(n *Inode) {
 		e.lastChange(n.Entries)
 	}
 	if n.Changes != nil {
-		for _, c := range n.Changes {
+		for _, c := range n.Changes.Aspects {
 			e.lastChange(c)
 		}
+		e.uvarint(uint64(n.Changes.Absentee))
 	}
 }
 
@@ -205,9 +206,10 @@ func (d *decoder) extension(n *Inode) {
 	}
 	if flags&extChanges != 0 {
 		n.Changes = new(Changes)
-		for i := range n.Changes {
-			n.Changes[i] = d.lastChange()
+		for i := range n.Changes.Aspects {
+			n.Changes.Aspects[i] = d.lastChange()
 		}
+		n.Changes.Absentee = cfs.SessionID(d.uvarint())
 	}
 	d.bad = d.bad || flags > extFlags
 }

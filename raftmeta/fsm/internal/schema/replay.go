@@ -89,5 +89,17 @@ const (
 	aspects
 )
 
-// Changes has the log index of the last changes to each aspect of an inode.
-type Changes [aspects]LastChange
+// Changes is what an inode records for the sessions that are absent.
+type Changes struct {
+	Aspects [aspects]LastChange // at log indexes
+	// Absentee is the absent session whose exclusive lease on a directory another has acquired, or 0.
+	Absentee cfs.SessionID
+}
+
+// Absentee returns Changes.Absentee, or 0.
+func (n *Inode) Absentee() cfs.SessionID {
+	if n.Changes == nil {
+		return 0
+	}
+	return n.Changes.Absentee
+}
