@@ -231,6 +231,9 @@ func (fs *fileSystem) validatePages(r *request, h *openFile) (cfs.Attr, fileVers
 		fs.pageCache.invalidate(h.ino)
 		return cfs.Attr{}, fileVersion{}, false
 	}
+	if fs.WritesLost(h.ino, time.Time{}) != nil { // A loss after a close leaves the version as it was.
+		fs.pageCache.invalidate(h.ino)
+	}
 	leased, lease := fs.LeasedAttr(h.ino)
 	v := fileVersion{a.Gen, lease.Mark}
 	return a, v, fs.pageCache.validate(h, v, lease.TTL > 0 && leased.Gen == a.Gen) && !fs.caches.arePassed(h.ino)
