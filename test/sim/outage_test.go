@@ -480,6 +480,23 @@ func TestWaitingMarkerFollowsLostData(t *testing.T) {
 	}
 }
 
+// The kernel keeps the pages that a program has written, and the lost write changes no version.
+func TestLostWriteLeavesNoPages(t *testing.T) {
+	simulate(t, threeServers(), func(r *run) {
+		s, ctx, old := r.sites[0], within(callTimeout), content(1, 0, 16<<10)
+		m := s.fragile.Load()
+		r.must(m.writeFile(ctx, cfs.RootIno, "file", 0, old))
+		m.wantContent("file", old)
+		heal := r.world.Isolate(m.machine)
+		r.must(m.writeAndClose(ctx, cfs.RootIno, "file", content(2, 0, len(old))))
+		r.must(errorOf(s.Admin.ExpireSession(ctx, m.session)))
+		heal()
+		r.await("the mount has a new session", callTimeout, m.interrupted)
+		time.Sleep(time.Second)
+		m.wantContent("file", old)
+	})
+}
+
 func TestSupersededChmodDropsNoNames(t *testing.T) {
 	simulate(t, threeServers(), func(r *run) {
 		s, ctx := r.sites[0], within(callTimeout)
