@@ -123,8 +123,8 @@ func (c *Client) lastLinks(all []*inode) map[cfs.Ino]cfs.Link {
 	return c.cache.LastLinks(inos, maxPathDepth)
 }
 
-// flushIfAbsent commits the dirty data if the session may be absent, or is replaying. Another client
-// may have replaced that data, so it must not be laid over a response that has just arrived.
+// flushIfAbsent commits the dirty data if the session may be absent, or is replaying. Another
+// client may have replaced that data, so it must not be laid over a response that has just arrived.
 func (n *inode) flushIfAbsent(ctx context.Context) error {
 	if !n.c.leases.MayBeAbsent() {
 		return nil

@@ -155,7 +155,8 @@ func (o *outage) play(wait func()) {
 			})
 		}
 	}
-	time.Sleep(pick(o.rng, 0, 0, time.Duration(o.rng.Int64N(int64(jobSpread))))) // Commits may be in flight.
+	// A later cut may find commits in flight.
+	time.Sleep(pick(o.rng, 0, 0, time.Duration(o.rng.Int64N(int64(jobSpread)))))
 	start, ports := time.Now(), o.cutOff()
 	o.cut.Store(o.clock.Add(1))
 	for _, t := range o.tasks {

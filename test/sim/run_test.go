@@ -169,7 +169,8 @@ func (r *run) underFaults() {
 	defer r.workers.Wait()
 	defer stop()
 	for _, s := range r.sites {
-		if s.prepareCrashes(); s.has("outage") && s.Level == 0 { // At a lower level, it would end sessions.
+		s.prepareCrashes()
+		if s.has("outage") && s.Level == 0 { // At a lower level, it would end sessions.
 			s.outage = s.newOutage()
 		}
 	}
