@@ -506,6 +506,7 @@ func TestSupersededChmodDropsNoNames(t *testing.T) {
 		r.must(m.writeFile(ctx, dir, "file", 0, []byte("data")))
 		file, err := m.Lookup(ctx, root, dir, "file")
 		r.must(err)
+		time.Sleep(10 * time.Millisecond) // The kernel releases the file after the close.
 		heal := r.world.Isolate(m.machine)
 		r.must(m.SetAttr(ctx, root, file.Ino, cfs.SetMode, cfs.Attr{Mode: jobMode}))
 		r.must(m.writeAndClose(ctx, dir, "later", []byte("result")))
