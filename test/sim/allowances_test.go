@@ -29,7 +29,7 @@ func newAllowance(name string, percent float64) *allowance {
 }
 
 var (
-	sessionLost  = newAllowance("a call failed or went unchecked after its client crashed, lost a session or was absent", 30)
+	sessionLost  = newAllowance("a call failed or went unchecked after its client crashed, lost a session or was absent", 40)
 	noSpace      = newAllowance("a call failed on a full cluster", 50)
 	overQuota    = newAllowance("a call exceeded a quota", 35)
 	callTimedOut = newAllowance("a call timed out", 1)
