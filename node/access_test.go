@@ -314,6 +314,7 @@ const accessTable = `
 	op set_client_limit     --------
 	op set_owner_quota      --------
 	op checkpoint           --------
+	op replay               --------
 	op replicate            -----S--
 	op merge                -----S--
 	op stage                -----S--
