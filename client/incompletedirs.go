@@ -57,7 +57,7 @@ func (d *incompleteDirs) take(dir cfs.Ino) error {
 		dir = parent
 	}
 	d.any.Store(len(d.dirs) > 0)
-	return cfs.Errorf("commit", cfs.IO, "the data of a file that was closed earlier was lost: %w", cause)
+	return cfs.Errorf("commit", cfs.IO, "a file that was closed or renamed earlier was lost: %w", cause)
 }
 
 // guard calls add, which adds a name to dir, unless a loss must be reported first.

@@ -106,6 +106,15 @@ func (wb *writeBehind) dequeue(p *queuedOp, r *cfs.Result) {
 func (wb *writeBehind) failed(p *queuedOp, err error) {
 	op := &p.Ops[0]
 	wb.salvage.noteChange(op, err)
+	if op.Kind == cfs.OpRename && cfs.KindOf(err) == cfs.Superseded { // The data lacks its name.
+		wb.queue.FailAfter(&p.Entry, err)
+		wb.incomplete.add(markerDirs(p.Renamed, func(i cfs.Ino) (cfs.Link, bool) {
+			if i == p.Renamed {
+				return cfs.Link{Dir: op.NewDir}, true
+			}
+			return wb.salvage.knownLink(i)
+		}), err)
+	}
 	if p.Renamed != 0 {
 		wb.lostNames.add(p.Renamed, err)
 	}

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 
-	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/wire"
@@ -24,7 +23,7 @@ func (c *Client) sessionHooks() session.Hooks {
 		},
 		Expired: func(old *session.Session) {
 			for _, n := range c.inodes.all() { // first, because the observer may block
-				n.abandon(old, cfs.E("commit", cfs.NoSession, nil))
+				n.abandon(old, old.EndedBy())
 				c.inodes.settle(n)
 			}
 			c.frontEnd.invalidate(Observer.ForgetAll)

@@ -202,6 +202,23 @@ func TestReplayRecallsTheDirectoryFromItsNextHolder(t *testing.T) {
 	})
 }
 
+func TestMarkerIsLostWithTheRenameBeforeIt(t *testing.T) {
+	withAwayJob(t, threeServers(), func(j *awayJob) {
+		a, err := j.Lookup(within(callTimeout), root, j.dir, "first")
+		j.site.must(err)
+		j.cut()
+		j.closeFile("tmp", "new")
+		j.site.must(j.Rename(within(time.Second), root, j.dir, "tmp", j.dir, "first", 0))
+		j.closeFile("done", "yes")
+		j.site.must(errorOf(j.other.list(within(callTimeout), j.dir)))
+		j.site.must(j.other.SetAttr(within(callTimeout), root, a.Ino, cfs.SetMode, cfs.Attr{Mode: 0o600}))
+		j.comeBack(true)
+		j.wantEIO("a later marker", j.writeAndClose(within(callTimeout), j.dir, "done", nil))
+		j.want("first=data", "tmp=new")
+		j.wantRecovered("done", "yes")
+	})
+}
+
 func TestLateUnlinkSparesNewerData(t *testing.T) {
 	withAwayJob(t, threeServers(), func(j *awayJob) {
 		j.cut()

@@ -109,16 +109,24 @@ func (q *Queue) Release(b *Barrier, lost error) {
 	q.resizeLocked(b, 0)
 	q.risks[b.risk]--
 	if b.entry.state = finished; lost != nil {
-		q.late.lostAt, q.late.err = time.Now(), cfs.Errorf("commit", cfs.IO, "the data of a file that was closed earlier was lost: %w", lost)
-		q.failAfterLocked(b.entry.num, q.late.err)
+		q.failAfterLocked(b.entry.num, cfs.Errorf("commit", cfs.IO, "the data of a file that was closed earlier was lost: %w", lost))
 	}
 	if q.trimLocked(); len(q.commits) > 0 || len(q.order) > 0 && q.order[0].num <= q.due {
 		ctxsync.Signal(q.wake)
 	}
 }
 
+// FailAfter makes the changes and direct commands fail that follow a lost change, as if it were a
+// lost barrier. It must be called before that change is finished.
+func (q *Queue) FailAfter(e *Entry, lost error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.failAfterLocked(e.num, cfs.Errorf("commit", cfs.IO, "an earlier rename was lost: %w", lost))
+}
+
 // failAfterLocked makes the changes and the gates after num fail.
 func (q *Queue) failAfterLocked(num uint64, err error) {
+	q.late.lostAt, q.late.err = time.Now(), err
 	for _, e := range slices.Backward(q.order) {
 		if e.num <= num {
 			break

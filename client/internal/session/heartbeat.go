@@ -57,6 +57,7 @@ func (m *Manager) Heartbeat() error {
 	var reply wirepb.HeartbeatReply
 	_, err := m.Call(ctx, wire.OpHeartbeat, req, &reply)
 	if errors.Is(err, cfs.NoSession) {
+		s.endedBy.CompareAndSwap(nil, &err)
 		return m.Replace(ctx, s)
 	}
 	if err != nil {

@@ -27,6 +27,16 @@ type Session struct {
 	ReplacedAt time.Time
 	Space      credit
 	absence    absence
+	endedBy    atomic.Pointer[error] // the first refusal of a heartbeat
+}
+
+// EndedBy returns why an expired session has ended, as far as the leader has said. Its kind is
+// cfs.NoSession.
+func (s *Session) EndedBy() error {
+	if err := s.endedBy.Load(); err != nil {
+		return *err
+	}
+	return cfs.E("commit", cfs.NoSession, nil)
 }
 
 // NextStripeID implements stripeio.IDSource.
@@ -152,7 +162,7 @@ func (m *Manager) Replace(ctx context.Context, old *Session) error {
 	if m.ctx.Err() != nil { // Close has ended it
 		return cfs.E("open session", cfs.Closed, nil)
 	}
-	m.log.Warn("session expired; its uncommitted writes, if any, are lost", "session", uint64(old.ID))
+	m.log.Warn("session expired; its uncommitted writes, if any, are lost", "session", uint64(old.ID), "err", old.EndedBy())
 	m.hooks.Expiring(old)
 	// The new session comes first, so that a write after a reported loss goes into it.
 	if err := m.Open(ctx); err != nil {
