@@ -190,8 +190,8 @@ func (a absenceTable) noteEntry(dir *schema.Inode, name string, claimant cfs.Ses
 	a.touch(dir, name, claimant)
 }
 
-// touch records a name for the absent sessions that had a directory's lease, and so may have claimed
-// it, apart from one. The empty name stands for the removal of the directory.
+// touch records a name for the absent sessions that had a directory's lease, and so may have
+// claimed it, apart from one. The empty name stands for the removal of the directory.
 func (a absenceTable) touch(dir *schema.Inode, name string, except cfs.SessionID) {
 	for _, id := range [...]cfs.SessionID{dir.Owner, dir.Absentee()} {
 		if id == a.sess || id == except {

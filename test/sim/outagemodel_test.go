@@ -115,6 +115,7 @@ type taskStep struct {
 	cell   int  // of a write; negative for an append
 	// private is set if the step changes nothing that the rival can change.
 	private bool
+	renames bool
 	// claims is set for a claim on x, and commits if the step is durable when it returns.
 	claims, commits bool
 	saved           bool // a recovery file has its data, or that of the job's next write to the cell
@@ -272,14 +273,20 @@ func (t *taskHistory) lostClose(fates []fate, kinds ...stepKind) *taskStep {
 type verdict struct{ replayed, conflicts, dependents int }
 
 // check returns an error for the first task that has no explanation. A change of names depends on
-// the data of each file that its mount has closed before, so the tasks are judged together.
+// the data of each file that its mount has closed before, and on its earlier renames, so the tasks
+// are judged together.
 func (o *outageHistory) check() (v verdict, _ error) {
-	var mayBeLost, mustBeLost []*taskStep // closes
+	var mayBeLost, mustBeLost []*taskStep // closes and renames
 	for _, t := range o.tasks {
 		all := o.explain(t, func(s *taskStep) (may, must bool) { return s.kind == changesNames, false })
 		for _, fates := range all {
 			if c := t.lostClose(fates, writesCell, truncatesFile); c != nil {
 				mayBeLost = append(mayBeLost, c)
+			}
+			for i, step := range t.steps {
+				if step.renames && fates[i] == lost && step.err == nil && t.rival.conflicts {
+					mayBeLost = append(mayBeLost, step)
+				}
 			}
 		}
 		if len(all) > 0 && !slices.ContainsFunc(all, func(fates []fate) bool { return t.lostClose(fates, writesCell) == nil }) {
@@ -287,7 +294,7 @@ func (o *outageHistory) check() (v verdict, _ error) {
 		}
 	}
 	depends := func(s *taskStep) (may, must bool) {
-		may = slices.ContainsFunc(mayBeLost, func(c *taskStep) bool { return c.mount == s.mount && c.start < s.end })
+		may = slices.ContainsFunc(mayBeLost, func(c *taskStep) bool { return c != s && c.mount == s.mount && c.start < s.end })
 		must = slices.ContainsFunc(mustBeLost, func(c *taskStep) bool { return c.mount == s.mount && c.err == nil && c.end < s.start })
 		return s.kind == changesNames && may, s.kind == changesNames && must && s.start < o.healed
 	}

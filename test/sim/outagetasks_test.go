@@ -236,7 +236,7 @@ func (t *task) create(name byte, flags int) {
 func (t *task) rename(from, to byte) {
 	t.add(fmt.Sprintf("rename %c to %c", from, to), changesNames, func(ctx context.Context) error {
 		return t.group[t.mount].Rename(ctx, root, t.dir, string(from), t.dir, string(to), 0)
-	}, func(s *taskState) bool { return s.rename(from, to) })
+	}, func(s *taskState) bool { return s.rename(from, to) }).renames = true
 }
 
 func (t *task) setAttr(ctx context.Context, mask cfs.SetMask, to cfs.Attr) error {
