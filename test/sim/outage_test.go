@@ -393,6 +393,8 @@ func (t *task) isSaved(step *taskStep) bool {
 		data, _ := hostfs.ReadFile(file) // A missing file has no cells.
 		cells := t.decode(data)
 		named := strings.HasSuffix(filepath.Dir(file), t.path()) && strings.Contains(taskNames, path.Base(file))
+		// A mount that has opened the file by number cannot find its name once the rival has removed it.
+		named = named || t.rival.breaks && path.Base(file) == fmt.Sprint("inode-", uint64(t.ino))
 		if step.cell >= 0 {
 			cells = cells[min(step.cell, len(cells)):min(step.cell+1, len(cells))]
 		}
@@ -409,7 +411,7 @@ func (o *outage) checkReports() {
 			continue
 		}
 		names := func(text string) bool {
-			return strings.Contains(text, m.name) && strings.Contains(text, "/"+o.name+"/")
+			return strings.Contains(text, m.name) && (strings.Contains(text, "/"+o.name+"/") || strings.Contains(text, "inode-"))
 		}
 		o.await("the status and the events name the losses of "+m.name, 20*time.Second, func() bool {
 			status, err := o.Admin.Status(within(callTimeout))
