@@ -18,7 +18,7 @@ const (
 // taskNames are the names of a task's directory, one letter each. The rival contests the first.
 const taskNames = "xytz"
 
-// The marks of who has written a cell, or set a mode or a time. Each write of a job has its own
+// These letters identify the writer of a cell, a mode or a time. Each write of a job has its own
 // lowercase letter.
 const byJob, byRival, hole = 'J', 'R', '.'
 

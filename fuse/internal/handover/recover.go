@@ -156,7 +156,7 @@ func (r *Recovery) addLosses(ctx context.Context, next Successor, pending map[cf
 			mu.Lock()
 			defer mu.Unlock()
 			if k := cfs.KindOf(err); k == cfs.Stale || k == cfs.NotFound {
-				r.Losses.Remove(InodeKey(i)) // If its creation was lost, its directory reports that.
+				r.Losses.Remove(InodeKey(i)) // Its directory reports a lost create.
 			} else if p != 0 {
 				r.addLoss(i, &a, p, markerDirs, next.Ticks)
 			}

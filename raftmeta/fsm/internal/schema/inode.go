@@ -20,7 +20,7 @@ type Inode struct {
 	Born     uint64   // log index of its creation
 	Link     cfs.Link // one of its names, or zero; the others have rows
 	Versions cfs.Versions
-	// Entries records who has changed the entries of a directory, and when, in Unix seconds.
+	// Entries records the last sessions to change a directory's entries, with times in Unix seconds.
 	Entries LastChange
 	// Changes is nil unless the inode was last changed while a session was absent.
 	Changes *Changes
