@@ -60,6 +60,9 @@ func (p *pin) reconcile(ctx context.Context, resized func(from, to uint64) error
 	}
 	p.order.Lock()
 	defer p.order.Unlock()
+	if p.ended {
+		return nil
+	}
 	if p.writeErrorLocked() != nil { // The backing file is newer than the cluster, as fsync reports.
 		return nil
 	}
