@@ -71,18 +71,19 @@ func (s *site) checkSnapshots(m *mount) {
 	}
 }
 
-// releaseSpace deletes the snapshots and backups, which may keep a site full.
+// releaseSpace deletes the snapshots and backups, which may keep a site full. That includes the
+// snapshots of other directories, because each retains the data of its whole volume.
 func (s *site) releaseSpace() {
 	ctx := within(settleTimeout)
 	s.checkSnapshots(s.steady[1])
 	clear(s.snapshots)
-	snapshots, err := s.Admin.Snapshots(ctx, "/")
+	snapshots, err := s.Admin.Snapshots(ctx, "")
 	s.must(err)
 	for _, snapshot := range snapshots {
 		if strings.HasPrefix(snapshot.Name, beforeSyncPrefix) {
 			continue // Replication must delete it.
 		}
-		_, err := s.Admin.DeleteSnapshot(ctx, "/", snapshot.Name)
+		_, err := s.Admin.DeleteSnapshot(ctx, snapshot.Path, snapshot.Name)
 		s.must(err)
 	}
 	s.removeBackups(ctx)
