@@ -38,7 +38,7 @@ var (
 	staleHandle  = newAllowance("an NFS read met a replaced file, and began again", 5)
 
 	// checkLosses requires the conflict.
-	changeSuperseded = newAllowance("a call failed because of a conflict during its mount's absence", 10)
+	changeSuperseded = newAllowance("a call failed because of a conflict during its mount's absence", 2)
 
 	historyUnchecked  = newAllowance("the linearizability check timed out", 2)
 	progressUnchecked = newAllowance("an added device raised the minimum redundancy, so progress was not checked", 1)
@@ -53,8 +53,8 @@ var (
 	restriperEnabled = newAllowance("a drain needed the restriper", 1)
 
 	// No notification lowers the kernel's size or sets its mode, and it may discard any reply.
-	missedTruncation = newAllowance("kernel limit: a reply with the size after a truncation was discarded", 30)
-	wrongRefusal     = newAllowance("kernel limit: a reply with a wider permission was discarded", 30)
+	missedTruncation = newAllowance("kernel limit: a reply with the size after a truncation was discarded", 25)
+	wrongRefusal     = newAllowance("kernel limit: a reply with a wider permission was discarded", 17)
 )
 
 // limit returns how many of some seeds may need the allowance: its share, and two standard
