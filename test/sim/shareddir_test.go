@@ -14,18 +14,29 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// sharedDir has several mounts create and remove the same names in bursts, so that the directory's
-// lease rotates in time slices. The successes for each name must alternate.
+// The names of a sharedDir are numbers. The first ones are contested, and each burst of a step has
+// some of the others to itself.
+const (
+	contestedNames = 48
+	namesPerBurst  = 8
+)
+
+// sharedDir has several mounts create and remove names in bursts, so that the directory's lease
+// rotates in time slices. The successes for each name must alternate.
 type sharedDir struct {
 	*site
 	dir cfs.Ino
 
-	balance [96]atomic.Int64 // by name: creates less removals
-	unknown [96]atomic.Bool  // a change may have been lost, or may still take effect
+	balance []atomic.Int64 // by name: creates less removals
+	unknown []atomic.Bool  // a change may have been lost, or may still take effect
 }
 
 func newSharedDir(s *site) *sharedDir {
-	return &sharedDir{site: s, dir: s.steady[0].mkdir(cfs.RootIno, "shared")}
+	names := contestedNames + len(s.steady)*namesPerBurst
+	return &sharedDir{
+		site: s, dir: s.steady[0].mkdir(cfs.RootIno, "shared"),
+		balance: make([]atomic.Int64, names), unknown: make([]atomic.Bool, names),
+	}
 }
 
 func startSharedDir(ctx context.Context, r *run) func(*mount) {
@@ -36,29 +47,35 @@ func startSharedDir(ctx context.Context, r *run) func(*mount) {
 
 func (w *sharedDir) step(ctx context.Context, rng *rand.Rand) {
 	var bursts sync.WaitGroup
-	for _, m := range append([]*mount{w.steady[0], w.steady[1], w.anyMount(rng)}, w.steady[3:][:rng.IntN(len(w.steady)-2)]...) {
+	for n, m := range append([]*mount{w.steady[0], w.steady[1], w.anyMount(rng)}, w.steady[3:][:rng.IntN(len(w.steady)-2)]...) {
 		rng := rand.New(rand.NewPCG(rng.Uint64(), 0))
-		bursts.Go(func() { w.burst(ctx, m, rng) })
+		bursts.Go(func() { w.burst(ctx, m, contestedNames+n*namesPerBurst, rng) })
 	}
 	bursts.Wait()
 	w.check(w.steady[2])
 }
 
-// burst pauses after each change that was not queued, so that the leader finds slices to be faster.
-func (w *sharedDir) burst(ctx context.Context, m *mount, rng *rand.Rand) {
+// burst changes contested names and its own. It pauses after each change that a time slice would
+// have queued, so that the leader finds slices to be faster. That excludes the create of a
+// contested name, which is a claim.
+func (w *sharedDir) burst(ctx context.Context, m *mount, firstOwn int, rng *rand.Rand) {
 	var changed, removed []int
 	before, start := m.contact(), time.Now()
 	for time.Since(start) < 500*time.Millisecond {
-		i := rng.IntN(len(w.balance))
+		i := firstOwn + rng.IntN(namesPerBurst)
+		if rng.IntN(2) == 0 {
+			i = rng.IntN(contestedNames)
+		}
 		changed = append(changed, i)
 		delta, queued := w.toggle(ctx, m, i)
 		if queued && delta < 0 {
 			removed = append(removed, i)
 		}
-		if !queued {
-			time.Sleep(12 * time.Millisecond)
-		} else if m != w.steady[0] { // which may have the lease from mkdir
+		if queued && m != w.steady[0] { // which may have the lease from mkdir
 			w.world.Log.Info(queuedInSharedDir)
+		}
+		if claim := i < contestedNames && delta >= 0; !queued && !claim {
+			time.Sleep(12 * time.Millisecond)
 		}
 		time.Sleep(time.Millisecond)
 	}
@@ -83,8 +100,11 @@ func (w *sharedDir) toggle(ctx context.Context, m *mount, i int) (delta int64, q
 	if err == nil {
 		err = m.Unlink(ctx, root, w.dir, name)
 	} else if cfs.KindOf(err) == cfs.NotFound {
-		delta = 1
-		err = m.withFile(ctx, w.dir, name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, func(openFile) error { return nil })
+		flags := os.O_WRONLY | os.O_CREATE
+		if i < contestedNames {
+			flags |= os.O_EXCL
+		}
+		delta, err = 1, m.withFile(ctx, w.dir, name, flags, func(openFile) error { return nil })
 	}
 	if kind := cfs.KindOf(err); kind == cfs.NotFound || kind == cfs.Exists {
 		return 0, false // Another mount was first.
@@ -118,7 +138,7 @@ func TestSharedDirectoryRotates(t *testing.T) {
 	p.WriteBehind = true
 	simulate(t, p, func(r *run) {
 		w := newSharedDir(r.sites[0])
-		for range 3 {
+		for range 8 {
 			w.step(within(callTimeout), r.rng)
 		}
 		r.wantReached(queuedInSharedDir)
