@@ -97,7 +97,7 @@ func (b *countBench) countJobs(ctx context.Context, cfg countsConfig, dir string
 	var checks []func() error // they run last, because their reads update access times
 	for _, job := range all {
 		t := jobs.Trial{Ops: cfg.Jobs[job.Name], Lockstep: true,
-			Dirs: [2]string{filepath.Join(b.mount.point, job.Name), filepath.Join(b.other.point, job.Name)}}
+			Dirs: []string{filepath.Join(b.mount.point, job.Name), filepath.Join(b.other.point, job.Name)}}
 		if t.Ops == 0 {
 			continue
 		}

@@ -18,7 +18,7 @@ const (
 	// allJobs, in PeersConfig.Jobs, selects every job.
 	allJobs     = "all"
 	maxJobScale = 1000
-	// sharedDirTimeout limits the wait for a new directory to appear on a second mount.
+	// sharedDirTimeout limits the wait for a new directory to appear on another mount.
 	sharedDirTimeout = 3 * time.Second
 )
 
@@ -32,8 +32,8 @@ func (c *PeersConfig) checkJobs() error {
 		if peerIndex(c.Peers, p.Name) < 0 {
 			return cfs.Errorf("--second", cfs.Usage, "unknown name %q: want NAME=DIR with the name of a directory argument", p.Name)
 		}
-		if peerIndex(c.SecondMounts, p.Name) != i {
-			return cfs.Errorf("--second", cfs.Usage, "duplicate name %q", p.Name)
+		if slices.Index(c.SecondMounts, p) != i {
+			return cfs.Errorf("--second", cfs.Usage, "duplicate mount %s of %q", p.Dir, p.Name)
 		}
 	}
 	for _, name := range c.Jobs {
@@ -50,18 +50,22 @@ func (c *PeersConfig) checkJobs() error {
 	return nil
 }
 
-// findSecondMounts verifies that each second mount shows the directory created on the first.
-func (b *peerBench) findSecondMounts(ctx context.Context) error {
-	for i, p := range b.cfg.Peers {
-		j, d := peerIndex(b.cfg.SecondMounts, p.Name), b.dirs[i]
-		if j < 0 {
-			b.rep.note("skipping the jobs in %s: no second mount (--second)", p.Name)
-			continue
+// findOtherMounts verifies that each further mount shows the directory created on the first.
+func (b *peerBench) findOtherMounts(ctx context.Context) error {
+	for _, m := range b.cfg.SecondMounts {
+		i := peerIndex(b.cfg.Peers, m.Name)
+		d := b.dirs[i]
+		other := filepath.Join(m.Dir, filepath.Base(d.path))
+		if err := awaitDir(ctx, other); err != nil {
+			return cfs.Errorf("--second", cfs.KindOf(err), "%s does not show the files of %s: %w", m.Dir, b.cfg.Peers[i].Dir, err)
 		}
-		second := b.cfg.SecondMounts[j].Dir
-		d.second = filepath.Join(second, filepath.Base(d.path))
-		if err := awaitDir(ctx, d.second); err != nil {
-			return cfs.Errorf("--second", cfs.KindOf(err), "%s does not show the files of %s: %w", second, p.Dir, err)
+		d.others = append(d.others, other)
+	}
+	for i, d := range b.dirs {
+		if name := b.cfg.Peers[i].Name; len(d.others) == 0 {
+			b.rep.note("skipping the jobs in %s: no second mount (--second)", name)
+		} else {
+			b.rep.note("the jobs in %s have %d mounts", name, 1+len(d.others))
 		}
 	}
 	return nil
@@ -89,7 +93,7 @@ func (b *peerBench) jobTurns() (turns []turn) {
 		}
 		bases := make([]*Row, len(job.Steps))
 		for i, d := range b.dirs {
-			if d.second == "" {
+			if len(d.others) == 0 {
 				continue
 			}
 			run := &peerJob{Job: job}
@@ -117,9 +121,12 @@ func (j *peerJob) step(ctx context.Context, d *peerDir, i int) (_ Values, err er
 	if i > 0 && j.failed {
 		return Values{}, nil
 	}
-	// Each round has a new name, because the second mount may have cached the old one.
+	// Each round has a new name, because another mount may have cached the old one.
 	step, name := j.Steps[i], fmt.Sprint(j.Name, "-", d.round)
-	t := jobs.Trial{Dirs: [2]string{d.join(name), filepath.Join(d.second, name)}, Ops: j.Ops}
+	t := jobs.Trial{Dirs: []string{d.join(name)}, Ops: j.Ops}
+	for _, other := range d.others {
+		t.Dirs = append(t.Dirs, filepath.Join(other, name))
+	}
 	defer func() {
 		if j.failed = err != nil; j.failed || i == len(j.Steps)-1 {
 			err = errors.Join(err, os.RemoveAll(t.Dirs[0]))

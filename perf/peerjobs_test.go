@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -15,11 +16,17 @@ import (
 func TestPeerJobs(t *testing.T) {
 	cfg := peersConfig(t, Peer{"single", t.TempDir()}, Peer{"a", t.TempDir()}, Peer{"b", t.TempDir()})
 	cfg.SecondMounts, cfg.Jobs, cfg.JobScale, cfg.Rounds = cfg.Peers[1:], []string{"mdtest-hard", "log"}, 0.01, 2
+	third := filepath.Join(t.TempDir(), "third")
+	if err := os.Symlink(cfg.Peers[2].Dir, third); err != nil {
+		t.Fatal(err)
+	}
+	cfg.SecondMounts = append(cfg.SecondMounts, Peer{"b", third})
 	rep, err := BenchPeers(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if notes := strings.Join(rep.Notes, "\n"); len(rep.Rows) != 8 || !strings.Contains(notes, "skipping the jobs in single") {
+	notes := strings.Join(rep.Notes, "\n")
+	if len(rep.Rows) != 8 || !strings.Contains(notes, "skipping the jobs in single") || !strings.Contains(notes, "in b have 3 mounts") {
 		t.Errorf("%d rows, want 8; notes:\n%s", len(rep.Rows), notes)
 	}
 	for _, row := range rep.Rows {
@@ -29,7 +36,7 @@ func TestPeerJobs(t *testing.T) {
 	}
 	for want, change := range map[string]func(*PeersConfig){
 		"unknown name":      func(c *PeersConfig) { c.SecondMounts = []Peer{{"c", "c"}} },
-		"duplicate name":    func(c *PeersConfig) { c.SecondMounts = []Peer{c.Peers[0], c.Peers[0]} },
+		"duplicate mount":   func(c *PeersConfig) { c.SecondMounts = []Peer{c.Peers[0], c.Peers[0]} },
 		"requires --second": func(c *PeersConfig) { c.SecondMounts = nil },
 		"unknown job":       func(c *PeersConfig) { c.Jobs = []string{toolsJob} },
 		"--job-scale":       func(c *PeersConfig) { c.JobScale = 0 },

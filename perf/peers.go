@@ -54,8 +54,9 @@ type PeersConfig struct {
 	Quick     bool // a part of Go's source, where Tree is empty
 	Progress  Progress
 
-	// SecondMounts show the directories of the Peers of the same names through other mounts. Only
-	// those peers run the jobs, whose rows also have the label job.
+	// SecondMounts show the directories of the Peers of the same names through other mounts. A
+	// name is repeated for each further mount. Only those peers run the jobs, whose rows also have
+	// the label job.
 	SecondMounts []Peer
 	JobScale     float64  // factor for the number of operations in a job; required with SecondMounts
 	Jobs         []string // if set, only these jobs run, and no other workloads; "all" selects every job
@@ -96,7 +97,7 @@ type peerWork struct {
 // peerDir is a directory of ours in one that is measured.
 type peerDir struct {
 	path   string
-	second string // path on the second mount, if there is one
+	others []string // path on the other mounts
 	round  int
 }
 
@@ -147,7 +148,7 @@ func (b *peerBench) open(ctx context.Context) error {
 	}
 	b.rep.Device = strings.Join(where, ", ")
 	b.rep.note("cold reads drop only the kernel's page cache, not the caches of a file system's own processes")
-	err := b.findSecondMounts(ctx)
+	err := b.findOtherMounts(ctx)
 	if err != nil || len(b.cfg.Jobs) > 0 {
 		return err
 	}

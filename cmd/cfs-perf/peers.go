@@ -35,7 +35,8 @@ func peersCommand() *cobra.Command {
   untar to rm      a source tree: unpack, list (find), search (grep -r, cold), compare
                    (diff -r), git clone, go build with an empty cache, and remove
 
-With --second, a file system also runs these jobs on two mounts, and all data is verified:
+With --second, a file system also runs these jobs, and all data is verified. Repeat --second for
+each further mount: ior-easy, ior-hard and mdtest-hard use all mounts, and the others two.
 
   images, samples     ingest 110 kB or 4 kB files, and read them shuffled on the other mount
   checkpoint          write four large files, and load them with mmap on the other mount
@@ -48,7 +49,8 @@ git, go) are skipped, and a workload that fails has no result. The output notes 
 		Example: `  cfs-perf peers /var/tmp /mnt/claudefs
   cfs-perf peers --quick --json cfs=/mnt/claudefs gluster=/mnt/gluster
   cfs-perf peers --tree ~/src/linux.tar cfs=/mnt/claudefs nfs=/home
-  cfs-perf peers --job all cfs=/mnt/a --second cfs=/mnt/b`,
+  cfs-perf peers --job all cfs=/mnt/a --second cfs=/mnt/b
+  cfs-perf peers --job ior-hard,mdtest-hard cfs=/mnt/1 --second=cfs=/mnt/{2..8}`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			for _, arg := range slices.Concat(args, second) {
@@ -75,7 +77,7 @@ git, go) are skipped, and a workload that fails has no result. The output notes 
 	fl.Var(&cfg.FileBytes, "file", "size of the large file")
 	fl.IntVar(&cfg.Files, "files", 1000, "number of small files per thread")
 	fl.DurationVar(&f.runtime, "runtime", 5*time.Second, "duration of each round of random operations")
-	fl.StringArrayVar(&second, "second", nil, "NAME=DIR: the directory NAME on a second mount, for the jobs (repeatable)")
+	fl.StringArrayVar(&second, "second", nil, "NAME=DIR: the directory NAME on another mount, for the jobs (repeat for each mount)")
 	fl.StringSliceVar(&cfg.Jobs, "job", nil, `run only these jobs, or "all", and no other workloads`)
 	fl.Float64Var(&cfg.JobScale, "job-scale", 1, "factor for the number of files, records or lines in a job")
 	return cmd

@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	mib     = 1 << 20
-	ranks   = 4
-	loaders = 8 // goroutines that write or read a data set
+	mib      = 1 << 20
+	minRanks = 4
+	loaders  = 8 // goroutines that write or read a data set
 )
 
 // Job is a workload.
@@ -45,7 +45,7 @@ type Step struct {
 
 // Trial is one run of a job.
 type Trial struct {
-	Dirs [2]string // one directory, initially empty, seen through two mounts
+	Dirs []string // one directory, initially empty, seen through two or more mounts
 	Ops  int
 	// Lockstep makes the ranks in a shared directory wait for each other after every file. In a
 	// short trial, one mount could otherwise finish before the other contends with it.
@@ -63,6 +63,10 @@ func All() []Job {
 
 // path returns the path of entry i of the directory on one of the mounts.
 func (t Trial) path(mount, i int) string { return filepath.Join(t.Dirs[mount], strconv.Itoa(i)) }
+
+// sharingRanks returns the number of ranks that share a file or a directory. All mounts have
+// equally many, and rank r runs on mount r%len(t.Dirs).
+func (t Trial) sharingRanks() int { return (minRanks + len(t.Dirs) - 1) / len(t.Dirs) * len(t.Dirs) }
 
 // each calls do for every operation i, on goroutine i%workers, until a call fails.
 func (t Trial) each(ctx context.Context, workers int, do func(i int) error) error {

@@ -1,6 +1,7 @@
 package jobs
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"os"
@@ -14,7 +15,7 @@ import (
 
 // runJob runs a job in a local directory, and calls damage for its first file after the first step.
 func runJob(ctx context.Context, dir string, job Job, ops int, damage func(path string)) error {
-	trial := Trial{Dirs: [2]string{dir, dir}, Ops: ops, Lockstep: ops > 1}
+	trial := Trial{Dirs: []string{dir, dir}, Ops: ops, Lockstep: ops > 1}
 	for i, step := range job.Steps {
 		if step.NonOwner && os.Geteuid() != 0 {
 			continue
@@ -65,6 +66,32 @@ func TestJobsVerifyTheirData(t *testing.T) {
 				t.Errorf("got %v, want Canceled", err)
 			}
 		})
+	}
+}
+
+// Separate directories stand in for the mounts, so that each shows what was written through it.
+func TestSharedJobsUseEveryMount(t *testing.T) {
+	const perMount = 4
+	for _, mounts := range []int{2, 3, 8} {
+		for _, job := range []Job{sharedDir(), sharedFile("file", 0, 100)} {
+			trial := Trial{Ops: mounts * perMount}
+			for range mounts {
+				trial.Dirs = append(trial.Dirs, t.TempDir())
+			}
+			if err := job.Steps[0].Run(t.Context(), trial); err != nil {
+				t.Fatal(err)
+			}
+			for i := range trial.Ops {
+				file, off := i, 0
+				if job.Bandwidth {
+					file, off = 0, i*job.RecordBytes
+				}
+				got, err := os.ReadFile(trial.path(i%mounts, file))
+				if err != nil || len(got) < off || !bytes.HasPrefix(got[off:], record(i, job.RecordBytes)) {
+					t.Errorf("%s on %d mounts: mount %d lacks record %d: %v", job.Name, mounts, i%mounts, i, err)
+				}
+			}
+		}
 	}
 }
 

@@ -18,8 +18,8 @@ const attrSettle = 1500 * time.Millisecond
 
 // writeRanks opens a file for each rank, and then writes the records. A rank syncs and closes its
 // file without waiting for the others.
-func (t Trial) writeRanks(ctx context.Context, size int, path func(rank int) string, slot func(i int) int) (err error) {
-	var files [ranks]*os.File
+func (t Trial) writeRanks(ctx context.Context, ranks, size int, path func(rank int) string, slot func(i int) int) (err error) {
+	files := make([]*os.File, ranks)
 	for r := range files {
 		if files[r], err = os.OpenFile(path(r), os.O_WRONLY|os.O_CREATE, 0o644); err != nil {
 			return err
@@ -63,7 +63,8 @@ func verifySize(f *os.File, want int) error {
 // sharedFile interleaves the records of all ranks in one file, as IOR does, and reads it back.
 func sharedFile(name string, records, size int) Job {
 	write := func(ctx context.Context, t Trial) error {
-		return t.writeRanks(ctx, size, func(r int) string { return t.path(r%2, 0) }, func(i int) int { return i })
+		path := func(rank int) string { return t.path(rank%len(t.Dirs), 0) }
+		return t.writeRanks(ctx, t.sharingRanks(), size, path, func(i int) int { return i })
 	}
 	return Job{Name: name, Ops: records, RecordBytes: size, Bandwidth: true, Steps: []Step{
 		{Name: "write", Run: write}, {Name: "read", Settle: attrSettle, Run: readRecords(1, size)},
@@ -73,10 +74,10 @@ func sharedFile(name string, records, size int) Job {
 // checkpoint writes a file for each rank, and loads them through mappings on the other mount.
 func checkpoint() Job {
 	write := func(ctx context.Context, t Trial) error {
-		return t.writeRanks(ctx, mib, func(r int) string { return t.path(0, r) }, func(i int) int { return i / ranks })
+		return t.writeRanks(ctx, minRanks, mib, func(r int) string { return t.path(0, r) }, func(i int) int { return i / minRanks })
 	}
 	load := func(ctx context.Context, t Trial) (err error) {
-		for r := 0; r < min(ranks, t.Ops) && err == nil; r++ {
+		for r := 0; r < min(minRanks, t.Ops) && err == nil; r++ {
 			err = t.loadMapped(ctx, r)
 		}
 		return err
@@ -92,7 +93,7 @@ func (t Trial) loadMapped(ctx context.Context, rank int) (err error) {
 		return err
 	}
 	defer f.Close()
-	blocks := (t.Ops - rank + ranks - 1) / ranks
+	blocks := (t.Ops - rank + minRanks - 1) / minRanks
 	m, err := unix.Mmap(int(f.Fd()), 0, blocks*mib, unix.PROT_READ, unix.MAP_PRIVATE)
 	if err != nil {
 		return os.NewSyscallError("mmap", err)
@@ -106,7 +107,7 @@ func (t Trial) loadMapped(ctx context.Context, rank int) (err error) {
 		err = errors.Join(err, unix.Munmap(m))
 	}()
 	for i := 0; i < blocks && err == nil; i++ {
-		err = cmp.Or(ctx.Err(), verify(f.Name(), m[i*mib:][:mib], i*ranks+rank, mib))
+		err = cmp.Or(ctx.Err(), verify(f.Name(), m[i*mib:][:mib], i*minRanks+rank, mib))
 	}
 	return err
 }

@@ -92,18 +92,19 @@ func openAsNobody(dir int, name string, flags int, mode uint32) (fd int, err err
 	return unix.Openat(dir, name, flags, mode)
 }
 
-// sharedDir has all ranks create files in one directory, as mdtest-hard does.
+// sharedDir has all ranks create files in one directory, as mdtest-hard does. Each file is
+// read on the next mount, and removed on its own.
 func sharedDir() Job {
 	const size = 3901
 	step := func(name string, shift int, do func(path string, i int) error) Step {
 		return Step{Name: name, Run: func(ctx context.Context, t Trial) (err error) {
-			batch := t.Ops
+			ranks, batch := t.sharingRanks(), t.Ops
 			if t.Lockstep {
 				batch = ranks
 			}
 			for first := 0; first < t.Ops && err == nil; first += batch {
 				part := Trial{Ops: min(batch, t.Ops-first)}
-				err = part.each(ctx, ranks, func(i int) error { return do(t.path((i+shift)%2, first+i), first+i) })
+				err = part.each(ctx, ranks, func(i int) error { return do(t.path((i+shift)%len(t.Dirs), first+i), first+i) })
 			}
 			return err
 		}}
