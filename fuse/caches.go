@@ -122,6 +122,9 @@ func (fs *fileSystem) leasedTTL(a *cfs.Attr) time.Duration {
 	if l.TTL > 0 {
 		*a = leased
 	}
+	if a.IsDir() && fs.movedDirs.watches(a.Ino) {
+		return 0
+	}
 	if a.IsRegular() && perm.HasSetID(a.Mode) { // a write takes that away here, and the kernel does not ask for the mode after it
 		return 0
 	}

@@ -16,7 +16,8 @@
 // A node ID is the inode number, except that the mount's root is always 1 (rooted.go). Inode
 // numbers are never reused, so the daemon keeps no table of nodes, and an NFS file handle is valid
 // on every mount. A removed inode returns ESTALE, and the kernel resolves the path again
-// (retry.go). An inode in a snapshot has its own number, and so its own pages.
+// (retry.go). An inode in a snapshot has its own number, and so its own pages. A directory that
+// another mount has moved can briefly have a second ID (moved.go, standin.go).
 //
 // # Kernel caches
 //

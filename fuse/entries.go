@@ -160,6 +160,14 @@ func (c *entryCache) forgetEntry(k entryKey) {
 	}
 }
 
+// waitOut returns when an entry has timed out.
+func (c *entryCache) waitOut(k entryKey) {
+	s := c.lock(k.dir)
+	g, _ := s.get(k)
+	s.mu.Unlock()
+	time.Sleep(g.expires - c.now())
+}
+
 // forgetDir returns when the kernel no longer trusts any entry of a directory.
 func (c *entryCache) forgetDir(dir cfs.Ino) { c.recall(dir, c.grantsOf(dir)) }
 
@@ -272,7 +280,7 @@ func (c *entryCache) invalidate(notify func(entryKey) error, grants map[cfs.Ino]
 // entryTimeout returns how long the kernel may cache that a name resolves to inode i, or to nothing
 // if i is 0.
 func (fs *fileSystem) entryTimeout(r *request, k entryKey, i cfs.Ino) time.Duration {
-	if _, ttl := fs.LeasedName(k.dir, k.name); ttl <= 0 {
+	if _, ttl := fs.LeasedName(k.dir, k.name); ttl <= 0 || r.standIn != 0 {
 		return 0
 	}
 	// Record the grant before the final check of the lease, so that a recall finds it.
@@ -287,15 +295,12 @@ func (fs *fileSystem) entryTimeout(r *request, k entryKey, i cfs.Ino) time.Durat
 }
 
 // renameEntry runs a rename, and keeps track of the cached entry that the kernel moves with it.
-func (fs *fileSystem) renameEntry(r *request, from, to entryKey, exchange bool, rename func() error) error {
+// direct is set if neither parent is a stand-in.
+func (fs *fileSystem) renameEntry(r *request, from, to entryKey, exchange, direct bool, rename func() error) error {
 	c := fs.caches.entries
-	type move struct {
-		from, to entryKey
-		ino      cfs.Ino
-	}
-	moves := []move{{from: from, to: to}}
+	moves := []entryMove{{from: from, to: to}}
 	if exchange {
-		moves = append(moves, move{from: to, to: from})
+		moves = append(moves, entryMove{from: to, to: from})
 	}
 	for i := range moves {
 		m := &moves[i]
@@ -305,7 +310,12 @@ func (fs *fileSystem) renameEntry(r *request, from, to entryKey, exchange bool, 
 	if err := rename(); err != nil {
 		return err
 	}
+	fs.movedDirs.renamed(moves, direct)
 	for _, m := range moves {
+		if !direct {
+			c.waitOut(m.from) // No notification reaches an entry below a stand-in.
+			continue
+		}
 		// Without a lease no recall will come. This request has the directory's lock, so the entry can
 		// only be waited out.
 		if c.moved(m.from, m.to) && !fs.leaseEntry(r, m.to, m.ino) {

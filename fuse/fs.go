@@ -51,6 +51,7 @@ type fileSystem struct {
 	guard     *lossGuard    // nil unless the mount has been recovered
 	retries   retries
 	rechecker rechecker
+	movedDirs movedDirs
 	sizer     sizer
 	giving    giving
 	lockWaits chan struct{} // a place for each SetLkw
@@ -113,6 +114,8 @@ func (fs *fileSystem) Connect(c *kernel.Conn) {
 	fs.kernel, fs.uring = c, c.URing
 	if c.CanExpire() {
 		fs.caches.entries.notify.Store(new(fs.caches.expireEntry))
+		// The kernel may still have the stand-ins of an earlier daemon.
+		fs.movedDirs.kernel, fs.movedDirs.serial = fs.caches, uint64(time.Now().UnixMicro())
 	}
 	fs.directMaps, fs.setxattrExt = c.Has(gofuse.CAP_DIRECT_IO_ALLOW_MMAP), c.Has(gofuse.CAP_SETXATTR_EXT)
 	fs.pass.Connect(c)
@@ -178,9 +181,10 @@ func checkName(name string) error {
 
 // fillEntry fills in the reply for an entry that resolves to a.
 func (fs *fileSystem) fillEntry(r *request, out *gofuse.EntryOut, k entryKey, a *cfs.Attr) {
-	out.NodeId = uint64(a.Ino)
-	out.SetEntryTimeout(fs.entryTimeout(r, k, a.Ino))
-	out.SetAttrTimeout(fs.attrTTL(a))
+	if out.NodeId = fs.nodeFor(r, k, a); out.NodeId == uint64(a.Ino) {
+		out.SetEntryTimeout(fs.entryTimeout(r, k, a.Ino))
+		out.SetAttrTimeout(fs.attrTTL(a))
+	}
 	if r.op == opLookup {
 		fs.sizer.guardReply(a)
 	}

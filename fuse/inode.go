@@ -15,13 +15,14 @@ import (
 // GetAttr is stat(2), or the kernel's refresh of the size or the permissions.
 func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.AttrOut) gofuse.Status {
 	r := fs.begin(opGetAttr, cancel, &in.InHeader)
+	fs.movedDirs.observe(r, "")
 	use := useAttrs
 	if in.Flags()&gofuse.FUSE_GETATTR_FH != 0 {
 		use = useSize
 	}
 	a, err := fs.sizer.getAttr(r, r.node, use)
 	if err == nil {
-		out.SetTimeout(fs.preparedTTL(&a))
+		out.SetTimeout(r.nodeTTL(fs.preparedTTL(&a)))
 		fs.fillAttr(&out.Attr, &a)
 		fs.rechecker.replied(r, out)
 	}
@@ -35,7 +36,7 @@ func (fs *fileSystem) Statx(cancel <-chan struct{}, in *gofuse.StatxIn, out *gof
 	if err != nil {
 		return r.end(gone(err))
 	}
-	out.SetTimeout(fs.preparedTTL(&a))
+	out.SetTimeout(r.nodeTTL(fs.preparedTTL(&a)))
 	fs.sizer.views.get(a.Ino).reported(&a)
 	out.Mask = unix.STATX_BASIC_STATS | unix.STATX_BTIME
 	out.Blksize = preferredIOBytes
@@ -91,7 +92,7 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out 
 	}
 	if err == nil {
 		fs.caches.force(r, &a)
-		out.SetTimeout(fs.attrTTL(&a))
+		out.SetTimeout(r.nodeTTL(fs.attrTTL(&a)))
 		fs.fillAttr(&out.Attr, &a)
 	}
 	return r.end(gone(err))

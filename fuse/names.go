@@ -17,6 +17,7 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *gofuse.InHeader, name st
 		return r.end(err)
 	}
 	fs.rechecker.searched(r)
+	fs.movedDirs.observe(r, name)
 	k := entryKey{cfs.Ino(h.NodeId), name}
 	var a cfs.Attr
 	var err error
@@ -148,7 +149,12 @@ func (fs *fileSystem) removed(h *gofuse.InHeader, name string, err error) error 
 // overlayfs's upper layer, which nothing here serves yet.
 func (fs *fileSystem) Rename(cancel <-chan struct{}, in *gofuse.RenameIn, name, newName string) gofuse.Status {
 	r := fs.begin(opRename, cancel, &in.InHeader)
-	if err := fs.rechecker.checkPath(r, changeEntries, cfs.Ino(in.Newdir)); err != nil {
+	dir := r.node
+	newDir, newStandIn := splitNode(in.Newdir)
+	fs.movedDirs.observe(r, "")
+	fs.movedDirs.renames.Add(1)
+	defer fs.movedDirs.renames.Add(-1)
+	if err := fs.rechecker.checkPath(r, changeEntries, newDir); err != nil {
 		return r.end(err)
 	}
 	if in.Flags&^(cfs.RenameNoreplace|cfs.RenameExchange) != 0 {
@@ -157,15 +163,19 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *gofuse.RenameIn, name, 
 	if err := checkName(newName); err != nil {
 		return r.end(err)
 	}
-	dir, newDir := cfs.Ino(in.NodeId), cfs.Ino(in.Newdir)
 	if in.Flags == 0 { // the others take no file away
 		if err := fs.pushBeforeReplace(r, dir, name, newDir, newName); err != nil {
 			return r.end(err)
 		}
 	}
-	return r.end(fs.renameEntry(r, entryKey{dir, name}, entryKey{newDir, newName}, in.Flags == cfs.RenameExchange, func() error {
+	direct := r.standIn == 0 && newStandIn == 0
+	err := fs.renameEntry(r, entryKey{dir, name}, entryKey{newDir, newName}, in.Flags == cfs.RenameExchange, direct, func() error {
 		return fs.namespace.Rename(r, cred(&in.InHeader), dir, name, newDir, newName, in.Flags)
-	}))
+	})
+	if newStandIn != 0 {
+		r.forgetOriginal(newDir)
+	}
+	return r.end(err)
 }
 
 // pushBeforeReplace gives the client all data of a file that is about to replace another, because
@@ -190,6 +200,9 @@ func (fs *fileSystem) pushBeforeReplace(r *request, dir cfs.Ino, name string, ne
 // twice, so that a handle stays good across mounts, and one of a removed inode is ESTALE.
 func (fs *fileSystem) lookupByNode(r *request, node uint64, name string, out *gofuse.EntryOut) gofuse.Status {
 	ino := cfs.Ino(node)
+	if r.standIn != 0 && name == "." {
+		return r.end(cfs.Errorf("lookup", cfs.Stale, "the handle is that of a stand-in"))
+	}
 	if name == ".." && ino.Live() == fs.root && !ino.IsSnapshotsDir() {
 		ino = fs.root.SnapshotsDir() // Its parent in the snapshot is outside the mount.
 	} else if name == ".." {

@@ -53,6 +53,10 @@ type request struct {
 	node  cfs.Ino
 	start time.Time
 	trace optrace.Op
+	// thread tells callers apart, even if /proc does not show them.
+	thread uint32
+	// standIn is the tag of the node ID, if the kernel has named node by a stand-in.
+	standIn standInTag
 	// origin is set for a write or truncation through a descriptor.
 	origin client.Origin
 	// unclaimed is set for a create without O_EXCL.
@@ -79,6 +83,8 @@ var _ context.Context = (*request)(nil)
 // begin starts a request; each ends with end.
 func (fs *fileSystem) begin(o op, interrupt <-chan struct{}, h *gofuse.InHeader) *request {
 	r := &request{fs: fs, op: o, pid: h.Pid, cred: cred(h), node: cfs.Ino(h.NodeId), start: time.Now(), interrupt: interrupt}
+	r.node, r.standIn = splitNode(h.NodeId)
+	r.thread, h.NodeId = h.Pid, uint64(r.node)
 	if fs.foreignProc {
 		r.pid = 0
 	}
@@ -97,6 +103,9 @@ func (fs *fileSystem) begin(o op, interrupt <-chan struct{}, h *gofuse.InHeader)
 
 // end counts the answer and gives it as the kernel wants it.
 func (r *request) end(err error) gofuse.Status {
+	if r.standIn != 0 && r.node != 0 {
+		r.forgetOriginal(r.node)
+	}
 	r.mu.Lock()
 	if r.finished != nil {
 		r.watcher.Stop()
