@@ -345,8 +345,12 @@ func (c *Client) removal(ctx context.Context, cred cfs.Cred, op cfs.Op) error {
 	return err
 }
 
-// Rename moves a name; flags are RENAME_NOREPLACE or RENAME_EXCHANGE.
+// Rename moves a name. The flags are those of renameat2(2). With cfs.RenameWhiteout, the same command
+// creates a character device with the number 0 under the old name.
 func (c *Client) Rename(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, newDir cfs.Ino, newName string, flags uint32) error {
+	if flags&cfs.RenameWhiteout != 0 && flags&cfs.RenameExchange != 0 {
+		return cfs.Errorf("rename", cfs.Invalid, "an exchange cannot leave a whiteout")
+	}
 	claim := flags&cfs.RenameNoreplace != 0 && c.claims(ctx)
 	return c.rename(ctx, cred, cfs.Op{Kind: cfs.OpRename, Dir: dir, Name: name, NewDir: newDir, NewName: newName, Flags: flags, Claim: claim})
 }

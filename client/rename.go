@@ -67,7 +67,13 @@ func (c *Client) renameNow(ctx context.Context, cred cfs.Cred, op cfs.Op) error 
 		i, known = c.local.name(to.Dir, to.Name)
 		moves = append(moves, move{from, i, known})
 	}
-	res, err := c.doHolding(ctx, cred, op, to.Dir, to.Name)
+	var then []cfs.Op
+	if op.Flags&cfs.RenameWhiteout != 0 {
+		op.Flags &^= cfs.RenameWhiteout
+		then = append(then, cfs.Op{Kind: cfs.OpCreate, Dir: from.Dir, Name: from.Name, Exclusive: true,
+			Attr: cfs.Attr{Mode: cfs.ModeChar, UID: cred.UID, GID: cred.GID}})
+	}
+	res, err := c.doHolding(ctx, cred, op, to.Dir, to.Name, then...)
 	if err != nil || from == to || c.exclusive.held.Load() == 0 {
 		return err
 	}
