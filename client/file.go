@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/client/internal/stripeio"
 )
 
 // File is an open handle of a regular file. Its methods may be called from any
@@ -25,8 +24,6 @@ type File struct {
 	before, reported, synced uint64
 
 	accessNoted atomic.Bool // something was read
-	streams     stripeio.Streams
-	reading     atomic.Uint64 // bytes of the reads in progress
 
 	history    writeHistory
 	exemptFrom atomic.Pointer[uint64] // see ExemptFromQuota

@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/stripeio"
 	"github.com/claudefs/claudefs/internal/notify"
 )
 
@@ -33,6 +34,8 @@ type inode struct {
 	// order is held shared by a write, and alone by an append and by an operation that needs all
 	// earlier writes committed.
 	order order
+
+	streams stripeio.Streams // the sequential readers of all handles
 
 	mu         sync.Mutex
 	attr       cfs.Attr // the newest that the cluster has reported

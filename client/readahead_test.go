@@ -57,8 +57,7 @@ func testReadAhead(t *testing.T) {
 		"small reads": {16 << 10, sequence(0, len(data), 16<<10)}, "large reads": {5 * mib, sequence(0, len(data), 5*mib)},
 		"reordered": {mib, swapped}, "two streams": {64 << 10, interleaved},
 	} {
-		// The first of two streams also reads ahead into the second one's half.
-		if stripes, ratio := run(test.n, test.offsets...); stripes < 5 || ratio > 1.01 && name != "two streams" || ratio > 1.35 {
+		if stripes, ratio := run(test.n, test.offsets...); stripes < 4 || ratio > 1.01 {
 			t.Errorf("%s: %d stripes read ahead, %.2f bytes fetched for each byte read", name, stripes, ratio)
 		}
 	}

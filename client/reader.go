@@ -18,10 +18,9 @@ func (f *File) Read(ctx context.Context, p []byte, off uint64) (int, error) {
 	if err := f.c.sessions.Bytes.Wait(ctx, 0); err != nil {
 		return 0, err
 	}
-	size := uint64(len(p))
-	others := f.reading.Add(size) - size
-	defer f.reading.Add(-size)
-	if w := f.streams.Advance(off, size, others, f.c.stripes.MaxReadAhead(f.c.cfg.InFlightBytes)); !w.Empty() {
+	w := f.n.streams.Advance(off, uint64(len(p)), f.c.stripes.MaxReadAhead(f.c.cfg.InFlightBytes))
+	defer w.Done()
+	if !w.Empty() {
 		if x, ok := f.n.knownExtents(off); ok {
 			f.c.stripes.ReadAhead(x.rows, w)
 		}

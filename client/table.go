@@ -192,6 +192,7 @@ func (c *Client) release(n *inode) {
 		}
 		n.registered.Store(false)
 		c.inodes.open.Add(-1)
+		n.streams.Reset()
 		n.closed()
 		c.inodes.settleLocked(m, n)
 	}

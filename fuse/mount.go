@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"runtime/debug"
-	"strconv"
 	"sync"
 	"syscall"
 	"time"
@@ -35,9 +34,9 @@ const (
 	maxReadBytes = 1 << 20
 	// DefaultRequestBytes bounds the memory of in-flight requests on a machine with few CPUs.
 	DefaultRequestBytes = 256 << 20
-	// DefaultReadAheadBytes is the readahead of a mount. The protocol's own limit
-	// is 128 KiB, which would wait for each stripe in turn.
-	DefaultReadAheadBytes = 8 << 20
+	// DefaultReadAheadBytes is the kernel's readahead for a mount, and so also what it reads around a
+	// page fault. It fills one READ. The client reads further ahead of sequential readers.
+	DefaultReadAheadBytes = maxReadBytes
 
 	// probeTimeout is how long a mount that is in the way may take to show that it is alive.
 	probeTimeout = 2 * time.Second
@@ -79,7 +78,8 @@ type Config struct {
 	Client *client.Client
 	// Options may be left empty.
 	Options
-	// ReadAheadBytes is how far the kernel reads ahead; 0 for DefaultReadAheadBytes.
+	// ReadAheadBytes is how far the kernel reads ahead, and how much it reads around a page fault; 0
+	// for DefaultReadAheadBytes. See CheckReadAhead. Resume cannot change it.
 	ReadAheadBytes int
 	// RequestBytes bounds the memory of in-flight requests, and so their number, but not their size.
 	// If it is 0, the bound is MaxRequestBytes.
@@ -155,7 +155,7 @@ func mount(cfg Config, b backend) (*Server, error) {
 	if err != nil {
 		return nil, cfs.E("mount "+s.point, cfs.KindOf(err), mountHint(err))
 	}
-	s.setReadAhead(cfg.ReadAheadBytes)
+	s.setReadAhead(cmp.Or(cfg.ReadAheadBytes, DefaultReadAheadBytes))
 	s.makeRecoverable(cfg)
 	s.start()
 	return s, nil
@@ -265,6 +265,7 @@ func mountOptions(cfg Config) gofuse.MountOptions {
 	return gofuse.MountOptions{
 		MaxWrite:             kernel.MaxWriteBytes,
 		MaxBackground:        int(cfg.MaxBackground),
+		MaxReadAhead:         min(cfg.ReadAheadBytes, kernelReadAheadBytes),
 		EnableLocks:          true,
 		EnableSymlinkCaching: true, // an inode's target never changes
 		EnableAcl:            true, // the kernel enforces what the cluster keeps
@@ -364,26 +365,6 @@ func probe(point string) error {
 		return err
 	case <-time.After(probeTimeout):
 		return nil
-	}
-}
-
-// setReadAhead sets how far the kernel reads ahead on this mount. Only root may;
-// without it sequential reads are slower and no worse.
-func (s *Server) setReadAhead(n int) {
-	if n == 0 {
-		n = DefaultReadAheadBytes
-	}
-	m, ok, err := mountinfo.At(s.point)
-	if err == nil && !ok {
-		err = errors.New("the mount is not in the mount table")
-	}
-	if err == nil {
-		s.dev = m.Dev
-		path := "/sys/class/bdi/" + m.Dev + "/read_ahead_kb"
-		err = os.WriteFile(path, []byte(strconv.Itoa(n/1024)), 0o644)
-	}
-	if err != nil {
-		s.log.Warn("cannot set readahead: using the kernel's default", "mountpoint", s.point, "err", err)
 	}
 }
 

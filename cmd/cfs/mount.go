@@ -122,6 +122,7 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 	fl.BoolVar(&f.KeepMounted, "keep-mounted", false, "at SIGTERM, commit and exit without unmounting, so that the next \"cfs mount\" continues the mount")
 	addTransport(fl, &f.Transport)
 	fl.Uint16Var(&f.MaxBackground, "max-background", 0, "limit of read-ahead and asynchronous direct I/O requests in flight (default: 32 for each CPU if memory allows, at least 64)")
+	fl.Var(&f.ReadAhead, "read-ahead", "size of the kernel's readahead, which it also reads around a page fault; 0 selects 1MiB, or 128KiB without root")
 	fl.StringVar(&f.coherence, "coherence", mountd.CloseToOpen, "data consistency between mounts: "+mountd.CloseToOpen+", or "+mountd.Strict+" as on a local disk")
 	fl.BoolVar(&f.LazyDirTimes, "lazy-dir-times", false, "let the times of a directory lag by up to 1 s while this mount and others change it")
 	f.trace = true
@@ -185,6 +186,11 @@ func (f *mountFlags) check() error {
 	}
 	if err := checkTransport(f.Transport); err != nil {
 		return err
+	}
+	if f.ReadAhead != 0 && !f.Takeover {
+		if err := fuse.CheckReadAhead(int(f.ReadAhead)); err != nil {
+			return cli.Usage("--read-ahead", "%v", err)
+		}
 	}
 	if f.KeepMounted && (f.Transport != fuse.TransportDev || os.Geteuid() != 0) {
 		return cli.Usage("--keep-mounted", "needs --transport dev, and root")

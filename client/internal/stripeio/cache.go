@@ -47,7 +47,7 @@ const (
 // A degraded stripe is loaded for a sequential reader, which would otherwise fetch most shards
 // twice: once for themselves and once to reconstruct the lost one.
 //
-// Read-ahead loads stripes into up to half of the cache, and evicts them once they have been read.
+// Read-ahead loads ranges into up to half of the cache, and evicts them once they have been read.
 //
 // A stripe is also loaded after repeated small reads. It evicts only a stripe that is read less
 // than half as often, so random reads of a working set that does not fit cause no thrashing.
@@ -146,6 +146,27 @@ func (c *stripeCache) get(r stripeRange) *cacheEntry {
 	}
 	e.acquire()
 	return e
+}
+
+// uniformPrefix returns the length of the first part of r that lies either in one entry of
+// read-ahead or outside all of them.
+func (c *stripeCache) uniformPrefix(r stripeRange) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.streamed == 0 || c.findLocked(r) != nil {
+		return r.len()
+	}
+	end := r.end
+	for _, e := range c.entries[r.id] {
+		switch {
+		case !e.streamed || e.end <= r.off:
+		case e.off <= r.off:
+			return int(e.end - r.off)
+		default:
+			end = min(end, e.off)
+		}
+	}
+	return int(end - r.off)
 }
 
 // has reports whether r is fully loaded.
@@ -342,6 +363,24 @@ func (c *stripeCache) coldestLocked() (coldest *cacheEntry) {
 		}
 	}
 	return coldest
+}
+
+// withoutEvicted deletes the evicted entries from a slice.
+func (c *stripeCache) withoutEvicted(entries []*cacheEntry) []*cacheEntry {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.DeleteFunc(entries, func(e *cacheEntry) bool { return e.evicted })
+}
+
+// evict removes those of the entries that are still cached.
+func (c *stripeCache) evict(entries []*cacheEntry) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, e := range entries {
+		if !e.evicted {
+			c.evictLocked(e)
+		}
+	}
 }
 
 // evictLocked removes an entry. Its memory is freed with its last reference.

@@ -20,6 +20,9 @@
 // its file. It is fetched, prefetched and reconstructed without the rest of the stripe. A span is a
 // run of wanted extents that are adjacent in their stripe, and takes one fetch for each shard.
 //
+// A stream is a sequential reader of a file (streams.go). Its window is the range after its latest
+// read that is loaded into the cache (readahead.go).
+//
 // # Bad networks
 //
 // Requests time out on lack of progress. A window limits the bytes in flight, and budgets limit
@@ -42,6 +45,9 @@
 //	keyCache.fetching (held across a request)
 //	  MapCache.refreshing (held across a request)
 //	    MapCache.mu
+//	Streams.mu
+//	  streamLoads.mu
+//	    stripeCache.mu
 //	hedge.mu
 //	  stripeRead.mu
 //	    deviceSet.mu, slowDevices.mu, links.mu

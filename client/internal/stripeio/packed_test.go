@@ -56,7 +56,9 @@ func newPackedFixture(t *testing.T, count, size, writers int) *packedFixture {
 // read reads and checks n bytes at off, with read-ahead, as a file handle does.
 func (f *packedFixture) read(t *testing.T, s *Streams, extents []cfs.Extent, off, n uint64) {
 	t.Helper()
-	if w := s.Advance(off, n, 0, maxWindow); !w.Empty() {
+	w := s.Advance(off, n, maxWindow)
+	defer w.Done()
+	if !w.Empty() {
 		f.ReadAhead(extents, w)
 	}
 	p := make([]byte, n)

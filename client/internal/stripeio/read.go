@@ -57,8 +57,14 @@ func (c *Client) planExtent(reads []shardRead, x *cfs.Extent, skip uint64, p []b
 		copy(p, x.Inline[skip:])
 	case cfs.ExtentStripe:
 		if g := c.maps.Current().groups[x.PG]; g != nil {
+			off := x.StripeOff + uint32(skip)
+			// Read-ahead may hold a part of the range. The rest then counts as another extent.
+			if n := c.cache.uniformPrefix(stripeRange{x.Stripe, off, off + uint32(len(p))}); n < len(p) {
+				reads = c.planExtent(reads, x, skip, p[:n])
+				return c.planExtent(reads, new(*x), skip+uint64(n), p[n:])
+			}
 			var ranges [4]ec.ShardRange
-			for _, r := range ec.AppendCover(ranges[:0], g.Geometry, x.StripeLen, x.StripeOff+uint32(skip), uint32(len(p))) {
+			for _, r := range ec.AppendCover(ranges[:0], g.Geometry, x.StripeLen, off, uint32(len(p))) {
 				reads = append(reads, shardRead{extent: x, group: g, r: r, dst: p[:r.DataLen]})
 				p = p[r.DataLen:]
 			}

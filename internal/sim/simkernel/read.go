@@ -8,7 +8,7 @@ import (
 )
 
 // maxReadAhead is the read_ahead_kb that a mount sets by default, in bytes.
-const maxReadAhead = 8 << 20
+const maxReadAhead = 1 << 20
 
 // ReadAt calls pread(2) until p is full or the file ends.
 func (f *File) ReadAt(ctx context.Context, p []byte, off uint64) (n int, err error) {

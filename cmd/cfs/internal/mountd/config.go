@@ -25,7 +25,8 @@ type Config struct {
 	Options    fuse.Options
 	Transport  string // empty selects the first that is available
 
-	MaxBackground uint16 // see fuse.Config
+	MaxBackground uint16      // see fuse.Config
+	ReadAhead     units.Bytes // see fuse.Config.ReadAheadBytes
 
 	Servers   []string
 	ClusterID string        // empty accepts any cluster

@@ -123,7 +123,8 @@ func (c *Config) fixedSettings(cl *client.Client) map[string]string {
 		coherence = Strict
 	}
 	settings := map[string]string{
-		// It is empty by default, as it is for a daemon without the flag.
+		// These are empty by default, as they are for a daemon without the flags.
+		"--read-ahead":     strings.TrimLeft(strconv.Itoa(int(c.ReadAhead)), "0"),
 		"--max-background": strings.TrimLeft(strconv.Itoa(int(c.MaxBackground)), "0"),
 		"the cluster":      fmt.Sprintf("%s (%x)", cl.ClusterID(), [16]byte(cl.ClusterIdentity())),
 		"--path":           path.Clean(c.Path), "--identity-dir": identityDir,
