@@ -58,6 +58,9 @@ func (fs *fileSystem) Tmpfile(cancel <-chan struct{}, in *gofuse.CreateIn, out *
 	if err != nil {
 		return r.end(err)
 	}
+	if fs.workDirs.has(r.node) {
+		fs.workDirs.copies.swap(a.Ino, 0)
+	}
 	return r.end(fs.openCreated(r, entryKey{dir: cfs.Ino(in.NodeId)}, f, &a, in.Flags, out))
 }
 

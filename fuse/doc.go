@@ -39,7 +39,8 @@
 // The kernel checks the mode and the POSIX ACL, and the daemon repeats the checks that may have
 // used an old mode or owner (recheck.go). The cluster applies default ACLs and the umask. The
 // daemon clears set-ID bits and capabilities (setid.go), because the kernel would otherwise ask
-// for security.capability before each write.
+// for security.capability before each write. overlayfs acts with credentials that a request does
+// not show, and needs exceptions to both (overlay.go).
 //
 // # Durability and locks
 //

@@ -52,6 +52,7 @@ type fileSystem struct {
 	retries   retries
 	rechecker rechecker
 	movedDirs movedDirs
+	workDirs  workDirs
 	sizer     sizer
 	giving    giving
 	lockWaits chan struct{} // a place for each SetLkw
@@ -195,6 +196,7 @@ func (fs *fileSystem) fillEntry(r *request, out *gofuse.EntryOut, k entryKey, a 
 func (fs *fileSystem) fillAttr(out *gofuse.Attr, a *cfs.Attr) {
 	if a.IsDir() && a.Ino != cfs.RootIno {
 		fs.retries.dirs.swap(a.Ino, 0)
+		fs.workDirs.shown(a, false)
 	} else if a.IsRegular() {
 		fs.sizer.views.get(a.Ino).reported(a)
 	}

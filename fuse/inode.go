@@ -64,7 +64,13 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out 
 	var a cfs.Attr
 	owned := mask&(cfs.SetUID|cfs.SetGID) != 0
 	mask, err := fs.owners.chown(mask, &want)
-	if err == nil && (owned || mask&cfs.SetKillPriv != 0) {
+	var kills bool
+	if err == nil && !owned {
+		kills, err = fs.overlayKillsPriv(r, mask)
+	}
+	if owned && fs.workDirs.isCopy(ino) {
+		mask &^= cfs.SetKillPriv
+	} else if err == nil && (owned || kills || mask&cfs.SetKillPriv != 0) {
 		mask, err = fs.withKillPriv(r, &in.InHeader, ino, mask, &want)
 	}
 	if h, ok := fs.files.get(in.Fh); ok && in.Valid&gofuse.FATTR_FH != 0 && mask&cfs.SetSize != 0 {
@@ -91,6 +97,9 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out 
 		a, err = fs.inodes.GetAttr(r, ino)
 	}
 	if err == nil {
+		if a.IsDir() && r.standIn == 0 {
+			fs.workDirs.shown(&a, true)
+		}
 		fs.caches.force(r, &a)
 		out.SetTimeout(r.nodeTTL(fs.attrTTL(&a)))
 		fs.fillAttr(&out.Attr, &a)

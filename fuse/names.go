@@ -113,6 +113,7 @@ func (fs *fileSystem) Link(cancel <-chan struct{}, in *gofuse.LinkIn, name strin
 	}
 	a, err := fs.namespace.Link(r, cred(&in.InHeader), cfs.Ino(in.Oldnodeid), cfs.Ino(in.NodeId), name)
 	if err == nil {
+		fs.workDirs.copies.forget(a.Ino)
 		fs.caches.force(r, &a)
 		fs.fillEntry(r, out, entryKey{cfs.Ino(in.NodeId), name}, &a)
 	}
@@ -145,8 +146,7 @@ func (fs *fileSystem) removed(h *gofuse.InHeader, name string, err error) error 
 	return err
 }
 
-// Rename moves a name; Flags is that of renameat2(2). Whiteouts belong to
-// overlayfs's upper layer, which nothing here serves yet.
+// Rename moves a name; Flags is that of renameat2(2).
 func (fs *fileSystem) Rename(cancel <-chan struct{}, in *gofuse.RenameIn, name, newName string) gofuse.Status {
 	r := fs.begin(opRename, cancel, &in.InHeader)
 	dir := r.node
@@ -157,13 +157,13 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *gofuse.RenameIn, name, 
 	if err := fs.rechecker.checkPath(r, changeEntries, newDir); err != nil {
 		return r.end(err)
 	}
-	if in.Flags&^(cfs.RenameNoreplace|cfs.RenameExchange) != 0 {
+	if in.Flags&^(cfs.RenameNoreplace|cfs.RenameExchange|cfs.RenameWhiteout) != 0 {
 		return r.end(cfs.Errorf("rename", cfs.Invalid, "unsupported flags %#x", in.Flags))
 	}
 	if err := checkName(newName); err != nil {
 		return r.end(err)
 	}
-	if in.Flags == 0 { // the others take no file away
+	if in.Flags&^cfs.RenameWhiteout == 0 { // The other flags replace no file.
 		if err := fs.pushBeforeReplace(r, dir, name, newDir, newName); err != nil {
 			return r.end(err)
 		}

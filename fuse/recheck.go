@@ -85,7 +85,7 @@ func (r *request) isRechecked() bool { return r.pid != 0 && r.cred.UID != 0 }
 
 // replied records a reply to GETATTR.
 func (c *rechecker) replied(r *request, out *gofuse.AttrOut) {
-	if !r.isRechecked() {
+	if !r.isRechecked() || out.IsDir() && c.fs.workDirs.has(r.node) {
 		return
 	}
 	reply := attrReply{ino: r.node, mode: out.Mode, uid: out.Uid, gid: out.Gid}
@@ -175,12 +175,23 @@ func (c *rechecker) checkSetAttr(r *request, mask cfs.SetMask, opened bool) erro
 // checkXattr checks a read or a change of an extended attribute.
 func (c *rechecker) checkXattr(r *request, name string, want uint32) error {
 	switch {
+	case strings.HasPrefix(name, "user.overlay.") && c.ownsInode(r):
+		return nil // overlayfs marks a new directory whatever its mode, which the owner could change.
 	case strings.HasPrefix(name, "user."):
 		return c.checkInode(r, want)
 	case want == perm.Write && (name == cfs.XattrACLAccess || name == cfs.XattrACLDefault):
 		return c.checkOwner(r)
 	}
 	return nil
+}
+
+// ownsInode reports whether a caller that is subject to the rechecker owns the request's inode.
+func (c *rechecker) ownsInode(r *request) bool {
+	if !r.isRechecked() {
+		return false
+	}
+	a, err := c.attr(r, r.node)
+	return err == nil && a.UID == r.cred.UID
 }
 
 // checkInode checks a request that may come from a descriptor, which the kernel does not retry.
