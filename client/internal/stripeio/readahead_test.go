@@ -82,8 +82,8 @@ func TestRandomReadsGetNoReadAhead(t *testing.T) {
 	}{
 		{"pages", 64 * mib, page, page, 1, 1000},
 		{"pairs of pages", 16 << 30, page, page, 2, 1000},
-		{"windows around page faults", 256 * mib, page, mib, 1, 10_000},
-		{"aligned large reads", 1 << 30, mib, mib, 1, 20_000},
+		{"windows around page faults", 256 * mib, page, mib, 1, 0},
+		{"aligned large reads", 1 << 30, mib, mib, 1, 10_000},
 		{"pairs of large reads", 16 << 30, page, mib, 2, 10_000},
 	} {
 		var s Streams

@@ -64,26 +64,27 @@ type stream struct {
 	loads     streamLoads
 }
 
-// continues reports whether a read of n bytes at off belongs to the sequence. A large read may skip
-// up to twice the run so far, or fill such a gap.
+// continues reports whether a read of n bytes at off belongs to the sequence. Large reads may leave
+// gaps of up to twice the run so far, and fill them later.
 func (p *progress) continues(off, n uint64) bool {
-	switch {
+	switch slack := min(2*p.run, maxReorder); {
 	case off == p.end:
 		return p.end > 0
 	case n < minReorderedRead:
 		return false
 	case off > p.end:
-		return off-p.end <= min(2*p.run, maxReorder)
+		return p.skipped+off-p.end <= slack
+	default: // Reordered reads are of one size, so a random read rarely fits.
+		return p.end-off <= slack && n <= p.skipped && (p.end-off)%n == 0
 	}
-	return p.end-off <= maxReorder && min(n, p.end-off) <= p.skipped
 }
 
 // add records a read that continues the sequence. A late read fills its gap. Other reads make up
 // for a quarter of their size, so a single seek is soon forgotten.
-func (p *progress) add(off, n, maxWindow uint64) {
+func (p *progress) add(off, n uint64) {
 	filled := n
 	if off >= p.end {
-		p.skipped = min(p.skipped+off-p.end, max(maxWindow, maxReorder))
+		p.skipped += off - p.end
 		filled /= 4
 	}
 	p.skipped -= min(p.skipped, filled)
@@ -119,7 +120,7 @@ func (s *Streams) Advance(off, n, maxWindow uint64) Window {
 	s.total += n
 	cur := s.takeLocked(off, n)
 	if cur == nil {
-		if cur = s.promoteLocked(off, n, maxWindow); cur == nil {
+		if cur = s.promoteLocked(off, n); cur == nil {
 			return Window{}
 		}
 	}
@@ -162,7 +163,7 @@ func (s *Streams) takeLocked(off, n uint64) (best *stream) {
 
 // promoteLocked returns a new stream if a read is the third of a sequence. Otherwise it records the
 // read as a candidate and returns nil.
-func (s *Streams) promoteLocked(off, n, maxWindow uint64) *stream {
+func (s *Streams) promoteLocked(off, n uint64) *stream {
 	var best *progress
 	for i := range s.candidates {
 		if p := &s.candidates[i]; p.continues(off, n) && (best == nil || p.run > best.run) {
@@ -175,7 +176,7 @@ func (s *Streams) promoteLocked(off, n, maxWindow uint64) *stream {
 	case best == nil:
 		s.candidates[s.oldest], s.oldest = progress{start: off, end: off + n}, (s.oldest+1)%maxCandidates
 	case best.run == 0:
-		best.add(off, n, maxWindow)
+		best.add(off, n)
 	default:
 		cur := &stream{progress: *best}
 		*best = progress{}
@@ -203,7 +204,7 @@ func (s *Streams) Reset() {
 func (s *stream) advance(off, n, maxWindow uint64) Window {
 	w := Window{stream: s, size: n}
 	ahead, skips := min(s.run+minWindow, maxWindow), off > s.end
-	s.add(off, n, maxWindow)
+	s.add(off, n)
 	ahead -= min(ahead, 2*s.skipped)
 	if others := s.inFlight.Add(n) - n; others >= maxWindow/parallelFraction {
 		s.resume = s.end + maxWindow
