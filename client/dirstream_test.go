@@ -133,14 +133,15 @@ func testStatAhead(t *testing.T) {
 	for _, k := range []struct {
 		name             string
 		order            func(x, y cfs.Dirent) int
-		step             int // 0: in random order
+		step, jitter     int // a step of 0 is for random order
 		queries, fetched int64
 	}{
-		{"in cookie order", byCookie, 1, 50, files},
-		{"in name order", byName, 1, 50, files + client.DirPage},
-		{"in inode order", byInode, 1, 50, files + client.DirPage},
-		{"every 50th", byName, 50, files/50 + 5, 5 * client.MinStatWindow},
-		{"in random order", byName, 0, files, 2 * client.MinStatWindow},
+		{"in cookie order", byCookie, 1, 0, 50, files},
+		{"in name order", byName, 1, 0, 50, files + client.DirPage},
+		{"in inode order", byInode, 1, 0, 50, files + client.DirPage},
+		{"every 50th number", byName, 50, 0, 20, files/50 + 512},
+		{"about every 50th", byName, 50, 9, files/50 + 5, 5 * client.MinStatWindow},
+		{"in random order", byName, 0, 0, files, 2 * client.MinStatWindow},
 	} {
 		runStep(t, k.name, func(t *testing.T) {
 			c := cl.mount(t, exclusiveLeases)
@@ -153,7 +154,8 @@ func testStatAhead(t *testing.T) {
 				queries.Add(1)
 				fetched.Add(int64(q.Limit))
 			})
-			for i := 0; i < files; i += max(k.step, 1) {
+			rng := rand.New(rand.NewPCG(5, 6))
+			for i := 0; i < files; i += max(k.step, 1) + rng.IntN(k.jitter+1) {
 				a, err := c.Lookup(t.Context(), dir, all[i].Name)
 				if err != nil || a.Ino != all[i].Ino {
 					t.Fatalf("lookup of %s: inode %d, %v", all[i].Name, a.Ino, err)

@@ -33,8 +33,10 @@ func (c *Client) Lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr
 		}
 	}
 	a, err := c.lookup(ctx, dir, name)
-	if err == nil {
-		c.prefetchAttrs(ctx, dir, name, a.Ino)
+	if found := err == nil; found || errors.Is(err, cfs.NotFound) {
+		if !c.prefetchNumbered(ctx, dir, name, found) && found {
+			c.prefetchAttrs(ctx, dir, name, a.Ino)
+		}
 	}
 	return a, err
 }
