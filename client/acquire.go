@@ -45,6 +45,8 @@ type acquirePolicy struct {
 type ownChange struct {
 	gen   uint64 // of the directory afterwards
 	alone bool   // it directly followed this client's previous change
+	raced bool   // it did not, although that one was recent
+	at    int64
 }
 
 func isRecent(times map[cfs.Ino]int64, dir cfs.Ino, now int64, within time.Duration) bool {
@@ -116,14 +118,21 @@ func (a *acquirePolicy) noteChange(dir cfs.Ino, now int64) (free, again bool) {
 }
 
 // noteResult records the result of a change to a directory's entries.
-func (a *acquirePolicy) noteResult(r *cfs.Result) {
+// Other clients' changes between each of three recent ones show that the directory is shared, even
+// if this client never gets a lease that they would recall.
+func (a *acquirePolicy) noteResult(r *cfs.Result, now int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	last, known := a.last[r.Dir.Ino]
 	if a.last == nil || !known && len(a.last) >= maxWatched {
 		a.last = map[cfs.Ino]ownChange{}
 	}
-	a.last[r.Dir.Ino] = ownChange{gen: max(last.gen, r.Dir.Gen), alone: r.DirWas <= last.gen}
+	next := ownChange{gen: max(last.gen, r.Dir.Gen), at: now, alone: r.DirWas <= last.gen}
+	next.raced = known && !next.alone && r.Dir.Owner == 0 && now-last.at < int64(contestedFor)
+	if a.last[r.Dir.Ino] = next; next.raced && last.raced {
+		recordTime(&a.contested, r.Dir.Ino, now, contestedFor)
+		recordTime(&a.shared, r.Dir.Ino, now, contestedFor)
+	}
 }
 
 // changesAlone reports whether no other client seems to change a directory. Otherwise its listing
@@ -146,7 +155,7 @@ func (wb *writeBehind) changesAlone(dir cfs.Ino) bool {
 func (wb *writeBehind) mayAcquire(ctx context.Context, op *cfs.Op) (acquire, slice bool) {
 	dir := op.Dir
 	// Every client uses the root.
-	if !wb.cfg.WriteBehind || op.Kind == cfs.OpRename || dir == cfs.RootIno || !wb.exclusive.mayHold(cfs.ModeDir) || wb.exclusive.isCrowded() {
+	if !wb.cfg.WriteBehind || op.Kind == cfs.OpRename && op.NewDir != dir || dir == cfs.RootIno || !wb.exclusive.mayHold(cfs.ModeDir) || wb.exclusive.isCrowded() {
 		return false, false
 	}
 	if n := wb.inodes.find(dir); n != nil && n.leaseOutstanding() || wb.policy.isRecalled(dir) {
@@ -155,6 +164,9 @@ func (wb *writeBehind) mayAcquire(ctx context.Context, op *cfs.Op) (acquire, sli
 	free, again := wb.policy.noteChange(dir, wb.leases.Now())
 	if wb.policy.isShared(dir, wb.leases.Now()) {
 		return !wb.cfg.LazyDirTimes && !op.Claim, true // Claims are not buffered in it.
+	}
+	if op.Kind == cfs.OpRename {
+		return false, false
 	}
 	removed, _ := wb.cache.Listed(dir, op.Name, wb.leases.State().LeaseGen, false)
 	return free && (wb.local.hasListing(dir) || again && (op.Kind == cfs.OpUnlink && removed != 0 || wb.changesAlone(dir) && wb.loadListing(ctx, dir))), false

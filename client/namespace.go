@@ -314,7 +314,7 @@ func (c *Client) doNaming(ctx context.Context, cred cfs.Cred, op cfs.Op, then ..
 	if err != nil {
 		return nil, err
 	}
-	c.writeBehind.policy.noteResult(&res[0])
+	c.writeBehind.policy.noteResult(&res[0], c.leases.Now())
 	if acquire {
 		dir := &res[len(res)-1]
 		if slice && dir.Attr.Owner == s.ID { // The leader has not checked the lease of the listing.

@@ -117,6 +117,9 @@ func (s *asked) register(ctx context.Context) (opened bool, err error) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if err := l.admitQueryLocked(ctx, q); err != nil {
+		return opened, err
+	}
 	s.registerLocked()
 	return opened, nil
 }

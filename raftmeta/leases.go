@@ -215,15 +215,13 @@ type owned struct {
 // recallOwners asks the owners, and waits for all of them. One that has answered may still be
 // the owner in the state: look again.
 func (l *leases) recallOwners(ctx context.Context, id cfs.SessionID, w *lease.Wait, of []owned, ready func() bool) error {
-	if err := l.awaitSliceEnd(ctx, id, of); err != nil {
-		return err
-	}
 	l.mu.Lock()
 	w.Background = l.isBackground(id)
 	for _, o := range of {
 		if o.kind == lease.Range {
 			l.t.Ranges.Claim(w, id, o.ino, nil, l.now())
 		} else {
+			l.t.Slices.NoteRecall(id, o.ino, l.now())
 			l.t.Recall(w, o.owner, o.kind, o.ino, l.now())
 		}
 	}
@@ -265,7 +263,7 @@ func (l *leases) begin(ctx context.Context, c *cfs.Command, body []byte) (*chang
 	if err := l.commitPublished(ctx, c); err != nil {
 		return nil, nil, err
 	}
-	if err := l.awaitSlice(ctx, c); err != nil {
+	if err := l.admitCommand(ctx, c); err != nil {
 		return nil, nil, err
 	}
 	ch := &change{l: l, cmd: c}
@@ -467,6 +465,7 @@ func (ch *change) endLocked(reply *cfs.Reply, index uint64) {
 			l.t.Closed(ch.cmd.Session, i)
 		}
 	}
+	ch.updateSlicesLocked()
 	l.t.End(&ch.Change)
 }
 

@@ -8,32 +8,52 @@ import (
 	"github.com/claudefs/claudefs/internal/optrace"
 )
 
-// awaitSlice delays a command that asks for a time slice of a directory, if others are first.
-func (l *leases) awaitSlice(ctx context.Context, c *cfs.Command) error {
-	last := len(c.Ops) - 1
-	if last < 0 || c.Ops[last].Kind != cfs.OpAcquire || !c.Ops[last].Hold {
+// admitCommand delays a change of a directory's entries until it is the session's turn there. The
+// changes that a holder has queued never wait, because the return of its lease follows them.
+func (l *leases) admitCommand(ctx context.Context, c *cfs.Command) error {
+	if len(c.Ops) == 0 || c.Absence != 0 || !c.Ops[0].Kind.Recalls(cfs.RecallsEntry) || namesOwned(c) {
 		return nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.delayLocked(ctx, l.t.Slices.ChangeDelay(c.Session, c.Ops[last].Ino))
+	return l.awaitTurnLocked(ctx, c.Session, c.Ops[0].Dir)
 }
 
-// awaitSliceEnd delays the recall of exclusive leases until their time slices are over.
-func (l *leases) awaitSliceEnd(ctx context.Context, id cfs.SessionID, inodes []owned) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	var delay time.Duration
-	for _, o := range inodes {
-		delay = max(delay, l.t.Slices.RecallDelay(id, o.ino, l.now()))
-	}
-	return l.delayLocked(ctx, delay)
-}
-
-func (l *leases) delayLocked(ctx context.Context, d time.Duration) error {
-	if d == 0 {
+// admitQueryLocked delays the queries that precede a change until it is the session's turn. They
+// would recall the holder's lease, and take leases that the next holder must recall.
+func (l *leases) admitQueryLocked(ctx context.Context, q *cfs.Query) error {
+	switch q.Kind {
+	case cfs.QueryLookup, cfs.QueryReadDir:
+		return l.awaitTurnLocked(ctx, q.Session, q.Dir)
+	case cfs.QueryExtents:
 		return nil
 	}
-	defer optrace.From(ctx).Since(optrace.Recall, time.Now())
-	return l.sleep(ctx, nil, time.After(d))
+	return l.awaitTurnLocked(ctx, q.Session, q.Ino)
+}
+
+func (l *leases) awaitTurnLocked(ctx context.Context, id cfs.SessionID, dir cfs.Ino) error {
+	for {
+		moved, timeout := l.t.Slices.Admit(id, dir, l.now())
+		if moved == nil {
+			return nil
+		}
+		start := time.Now()
+		err := l.sleep(ctx, moved, time.After(timeout))
+		if optrace.From(ctx).Since(optrace.Recall, start); err != nil {
+			return err
+		}
+	}
+}
+
+// updateSlicesLocked reports an ended change to the time slices of its directories.
+func (ch *change) updateSlicesLocked() {
+	slices, id, now := &ch.l.t.Slices, ch.cmd.Session, ch.l.now()
+	for i := range ch.cmd.Ops {
+		switch op := &ch.cmd.Ops[i]; {
+		case op.Kind == cfs.OpAcquire && op.Exclusive:
+			slices.Start(id, op.Ino, now)
+		case ch.Owner && op.Kind.Recalls(cfs.RecallsEntry):
+			slices.Count(id, op.Dir, now)
+		}
+	}
 }

@@ -43,9 +43,6 @@ func (c *Change) Leave() bool {
 func (t *Table) Begin(c *Change, id cfs.SessionID, look bool, keys []Key, now time.Duration) {
 	c.session, c.look = id, look
 	c.keys = c.some[:0]
-	if c.Owner {
-		t.Slices.count(keys)
-	}
 	t.Add(c, keys, now)
 }
 

@@ -20,3 +20,24 @@ func (t *Table) Share(w *Wait, id cfs.SessionID, i cfs.Ino, now time.Duration) {
 	}
 	o.tellBroad()
 }
+
+// ChangeDelay returns an estimate of how long a queued session waits for its turn in a directory.
+//
+// Deprecated: Use [TimeSlices.Admit], which also queues the session.
+func (s *TimeSlices) ChangeDelay(id cfs.SessionID, dir cfs.Ino) time.Duration {
+	r := s.dirs[dir]
+	if !r.isRotating() {
+		return 0
+	}
+	return time.Duration(r.position(id)+1) * r.sliceLength()
+}
+
+// RecallDelay returns how long a session should wait before it recalls the exclusive lease of an
+// inode. A session that is no member does not wait.
+//
+// Deprecated: Use [TimeSlices.Admit] and [TimeSlices.NoteRecall].
+func (s *TimeSlices) RecallDelay(id cfs.SessionID, i cfs.Ino, now time.Duration) time.Duration {
+	s.NoteRecall(id, i, now)
+	_, timeout := s.Admit(id, i, now)
+	return timeout
+}

@@ -9,13 +9,25 @@ import (
 
 // Parameters of TimeSlices.
 const (
-	// sliceLength is how long the other members wait before they recall the lease.
-	sliceLength = 40 * time.Millisecond
-	// maxMembers bounds the sessions that rotate a lease, and so the wait of each.
-	maxMembers = 4
-	// memberFor is how long a session stays a member after its last request.
-	memberFor = (maxMembers + 2) * sliceLength
-	// The baseline is measured for minProbe. That doubles after each failed slice, up to maxProbe.
+	// The members share roundLength equally, in slices of minSlice to maxSlice. A shorter slice
+	// would hardly pay for the two commits that pass the lease on.
+	roundLength = 400 * time.Millisecond
+	minSlice    = 5 * time.Millisecond
+	maxSlice    = 40 * time.Millisecond
+	maxMembers  = int(roundLength / minSlice)
+	// maxTurnWait bounds the wait for a turn: a round and its handovers. Clients take a longer
+	// request for a stall.
+	maxTurnWait = 900 * time.Millisecond
+	// takeWithin is how long a member has to take the lease once its turn has come.
+	takeWithin = 2 * maxSlice
+	// memberFor is how long a session stays a member after its last change.
+	memberFor = maxTurnWait + 2*takeWithin
+	// maxInterruptions is how often other sessions may recall the lease within memberFor. A new
+	// member does so a few times before its first change, so it resets the count.
+	maxInterruptions = 8
+	// The baseline is measured for minProbe. That doubles after each failed rotation, up to maxProbe.
+	// The first slice could not start sooner anyway: the members' kernels have cached entries from
+	// before, and cannot invalidate them while a change waits for its turn.
 	minProbe = 250 * time.Millisecond
 	maxProbe = 16 * time.Second
 	// minBaseline is the lowest rate of changes, per second, at which slices are tried.
@@ -24,10 +36,13 @@ const (
 	maxRotations = 1024
 )
 
-// TimeSlices rotates the exclusive lease of a directory among a few sessions that all change it as
-// fast as they can, its members. The holder batches its changes, which usually beats a commit for
-// each change by every member. Rotation stops if it is slower than that baseline, or if any other
-// session needs the directory.
+// TimeSlices rotates the exclusive lease of a directory among the sessions that keep changing it,
+// its members. The holder batches its changes, which usually beats a commit for each change by
+// every member. The other members' requests wait in a queue before they take or recall any lease,
+// so a handover costs the same for any number of members. Other sessions never wait for a turn.
+//
+// Rotation stops if it falls behind the rate that was measured without it, if a member has waited
+// for maxTurnWait or does not use its turn, or if other sessions keep recalling the lease.
 //
 // This is only policy: the lease is taken and recalled like any other. The zero value is ready.
 type TimeSlices struct {
@@ -35,118 +50,227 @@ type TimeSlices struct {
 }
 
 type rotation struct {
-	members []member      // the next holder is first
-	probe   time.Duration // how long to measure the baseline
-	// baseline is the rate of changes without slices, or 0 while it is being measured.
-	baseline float64
-	since    time.Duration // start of the measurement, or of the last slice
-	changes  int           // since then
-	sliced   bool          // since is the start of a slice
+	members map[cfs.SessionID]time.Duration // the time of each one's last change
+	probe   time.Duration                   // how long to measure the baseline
+	since   time.Duration                   // start of the measurement, or of the last slice
+	changes int                             // since then
+
+	// The remaining fields are zero while the baseline is being measured.
+	baseline float64 // changes per second without slices
+	measured int     // the number of members at that rate
+	lead     float64 // changes beyond the baseline so far, up to those of one round
+	sliced   bool    // since is the start of a slice
+	turn     turn
+	queue    []waiter // the next holder is first
+
+	interruptions int
+	interruptedAt time.Duration // the first of them
 }
 
-type member struct {
-	id        cfs.SessionID
-	requested time.Duration
-	yieldedAt time.Duration // rotation.since when it last made way for the next holder
+// turn is a member's exclusive access to the directory. Its slice starts when it has the lease.
+type turn struct {
+	id    cfs.SessionID
+	phase phase
+	end   time.Duration
 }
 
-func (r *rotation) index(id cfs.SessionID) int {
-	return slices.IndexFunc(r.members, func(m member) bool { return m.id == id })
+type phase uint8
+
+const (
+	offered phase = iota
+	taking        // the command that acquires the lease is in flight
+	holding
+)
+
+// waiter is a member with requests that wait for its turn.
+type waiter struct {
+	id       cfs.SessionID
+	deadline time.Duration
+	moved    chan struct{} // closed when the requests must call Admit again
 }
 
-func (r *rotation) rate(now time.Duration) float64 {
-	return float64(r.changes) / max(now-r.since, 1).Seconds()
+func (w *waiter) wake() {
+	close(w.moved)
+	w.moved = make(chan struct{})
+}
+
+func (r *rotation) isRotating() bool { return r != nil && r.baseline > 0 }
+
+func (r *rotation) isMember(id cfs.SessionID, now time.Duration) bool {
+	at, ok := r.members[id]
+	return ok && now-at <= memberFor
+}
+
+func (r *rotation) position(id cfs.SessionID) int {
+	return slices.IndexFunc(r.queue, func(w waiter) bool { return w.id == id })
+}
+
+func (r *rotation) sliceLength() time.Duration {
+	return min(roundLength/time.Duration(max(len(r.members), 1)), maxSlice)
 }
 
 // measure stops the rotation, and measures the baseline again.
 func (r *rotation) measure(now, probe time.Duration) {
+	for _, w := range r.queue {
+		close(w.moved)
+	}
 	*r = rotation{members: r.members, probe: min(probe, maxProbe), since: now}
 }
 
-// request records that a session changes a directory without its lease, and reports whether the
-// next slice is its.
+// join records a session's change. It keeps one member more than can rotate.
+func (r *rotation) join(id cfs.SessionID, now time.Duration) {
+	if _, known := r.members[id]; !known {
+		if len(r.members) > maxMembers {
+			return
+		}
+		r.interruptions = 0
+	}
+	r.members[id] = now
+}
+
+func (r *rotation) expireMembers(now time.Duration) {
+	for id := range r.members {
+		if !r.isMember(id, now) {
+			delete(r.members, id)
+		}
+	}
+}
+
+// setTurn replaces the turn. The next holder watches for its end.
+func (r *rotation) setTurn(t turn) {
+	if r.turn = t; len(r.queue) > 0 {
+		r.queue[0].wake()
+	}
+}
+
+// advance passes an expired turn on, or stops the rotation.
+func (r *rotation) advance(now time.Duration) {
+	switch {
+	case len(r.queue) == 0:
+	case now >= r.queue[0].deadline:
+		r.measure(now, 2*r.probe)
+	case now < r.turn.end:
+	case r.turn.phase != holding: // The members have probably finished, and now read.
+		r.measure(now, r.probe)
+	default:
+		next := r.queue[0]
+		close(next.moved)
+		r.queue = slices.Delete(r.queue, 0, 1)
+		r.setTurn(turn{id: next.id, end: now + takeWithin})
+	}
+}
+
+// request records that a session changes a directory without its lease, and reports whether it is
+// the session's turn.
 func (s *TimeSlices) request(id cfs.SessionID, dir cfs.Ino, now time.Duration) bool {
 	r := s.dirs[dir]
 	if r == nil {
 		if s.dirs == nil || len(s.dirs) >= maxRotations {
-			s.dirs = map[cfs.Ino]*rotation{}
+			s.reset(now)
 		}
-		r = &rotation{probe: minProbe}
+		r = &rotation{members: map[cfs.SessionID]time.Duration{}, probe: minProbe}
 		s.dirs[dir] = r
 	}
-	r.members = slices.DeleteFunc(r.members, func(m member) bool { return now-m.requested > memberFor })
-	if at := r.index(id); at >= 0 {
-		r.members[at].requested = now
-	} else {
-		r.members = append(r.members[:min(len(r.members), maxMembers)], member{id: id, requested: now})
-	}
+	r.expireMembers(now)
+	r.join(id, now)
 	r.changes++
-	switch {
-	case len(r.members) < 2 || len(r.members) > maxMembers:
+	switch n := len(r.members); {
+	case n < 2 || n > maxMembers || r.isRotating() && n > 2*r.measured: // The baseline grows with them.
 		r.measure(now, r.probe)
-	case r.sliced && now-r.since >= sliceLength && r.rate(now) < r.baseline:
-		r.measure(now, 2*r.probe)
-	case r.baseline == 0 && now-r.since >= r.probe:
-		if r.baseline = r.rate(now); r.baseline < minBaseline {
-			r.measure(now, r.probe)
+	case !r.isRotating() && now-r.since >= r.probe:
+		rate := float64(r.changes) / (now - r.since).Seconds()
+		if r.measure(now, r.probe); rate >= minBaseline {
+			r.baseline, r.measured, r.turn = rate, n, turn{id: id, end: now + takeWithin}
 		}
 	}
-	return r.baseline > 0 && r.members[0].id == id
+	return r.isRotating() && r.turn.id == id
 }
 
-// start records that the slice which request has offered begins.
-func (s *TimeSlices) start(dir cfs.Ino, now time.Duration) {
+// reset stops all rotations, and forgets them.
+func (s *TimeSlices) reset(now time.Duration) {
+	for _, r := range s.dirs {
+		r.measure(now, r.probe)
+	}
+	s.dirs = map[cfs.Ino]*rotation{}
+}
+
+// Admit reports whether a session's request may use a directory now, by returning a nil channel.
+// Otherwise the caller must wait until the channel is closed or the timeout has passed, and call
+// Admit again.
+func (s *TimeSlices) Admit(id cfs.SessionID, dir cfs.Ino, now time.Duration) (moved <-chan struct{}, timeout time.Duration) {
 	r := s.dirs[dir]
-	if r.sliced {
-		r.probe = max(r.probe/2, minProbe)
+	if !r.isRotating() {
+		return nil, 0
 	}
-	r.members = append(r.members[1:], r.members[0])
-	r.since, r.changes, r.sliced = now, 0, true
+	if r.turn.id != id && r.isMember(id, now) && r.position(id) < 0 {
+		r.queue = append(r.queue, waiter{id, now + maxTurnWait, make(chan struct{})})
+	}
+	had := r.turn.id == id
+	if r.advance(now); had && r.isRotating() && r.turn.id != id {
+		return s.Admit(id, dir, now)
+	}
+	at := r.position(id)
+	if at < 0 {
+		return nil, 0
+	}
+	until := r.queue[at].deadline
+	if at == 0 {
+		until = min(until, r.turn.end)
+	}
+	return r.queue[at].moved, until - now
 }
 
-// count records the changes that a holder commits.
-func (s *TimeSlices) count(keys []Key) {
-	for _, k := range keys {
-		if r := s.dirs[k.Ino]; r != nil && k.Kind == Name {
-			r.changes++
-		}
-	}
-}
-
-// ChangeDelay returns how long a session that asks for a slice should wait before it begins its
-// change. A pending change would keep the next holder from taking the lease.
-func (s *TimeSlices) ChangeDelay(id cfs.SessionID, dir cfs.Ino) time.Duration {
-	r := s.dirs[dir]
-	if r == nil || r.baseline == 0 {
-		return 0
-	}
-	at := r.index(id)
-	if at <= 0 || r.members[at].yieldedAt == r.since {
-		return 0
-	}
-	r.members[at].yieldedAt = r.since
-	return time.Duration(at) * sliceLength
-}
-
-// RecallDelay returns how long a session should wait before it recalls the exclusive lease of an
-// inode. A session that is no member does not wait, and stops the rotation.
-func (s *TimeSlices) RecallDelay(id cfs.SessionID, i cfs.Ino, now time.Duration) time.Duration {
-	r := s.dirs[i]
-	if r == nil || !r.sliced {
-		return 0
-	}
-	if r.index(id) < 0 {
-		r.measure(now, 2*r.probe)
-		return 0
-	}
-	return max(r.since+sliceLength-now, 0)
-}
-
-// Take is like Table.Take for a session that asks for a slice. It needs no lease of the listing.
+// Take is like Table.Take for a session that asks for a slice. It needs no lease of the listing. If
+// it succeeds, the caller must call Start when the change ends.
 func (s *TimeSlices) Take(t *Table, c *Change, dir cfs.Ino, now time.Duration) bool {
 	if !s.request(c.session, dir, now) || !c.take(t, dir, now) {
 		return false
 	}
-	s.start(dir, now)
+	if r := s.dirs[dir]; r.turn.phase == offered {
+		r.setTurn(turn{c.session, taking, now + maxTurnWait})
+	}
 	return true
+}
+
+// Start starts the slice of a session that has taken the lease. The previous holder's changes are
+// all committed by then, so Start also compares them with the baseline.
+func (s *TimeSlices) Start(id cfs.SessionID, dir cfs.Ino, now time.Duration) {
+	r := s.dirs[dir]
+	if !r.isRotating() || r.turn.id != id || r.turn.phase != taking {
+		return
+	}
+	if r.sliced {
+		r.lead += float64(r.changes) - r.baseline*(now-r.since).Seconds()
+		if r.lead < 0 {
+			r.measure(now, 2*r.probe)
+			return
+		}
+		if most := r.baseline * roundLength.Seconds(); r.lead >= most {
+			r.lead, r.probe = most, minProbe
+		}
+	}
+	r.since, r.changes, r.sliced = now, 0, true
+	r.setTurn(turn{id, holding, now + r.sliceLength()})
+}
+
+// Count records a change that the holder of a directory's lease commits.
+func (s *TimeSlices) Count(id cfs.SessionID, dir cfs.Ino, now time.Duration) {
+	if r := s.dirs[dir]; r.isRotating() {
+		r.join(id, now)
+		r.changes++
+	}
+}
+
+// NoteRecall records that a session recalls the exclusive lease of an inode.
+func (s *TimeSlices) NoteRecall(id cfs.SessionID, i cfs.Ino, now time.Duration) {
+	r := s.dirs[i]
+	if !r.isRotating() || r.isMember(id, now) {
+		return
+	}
+	if r.interruptions == 0 || now-r.interruptedAt > memberFor {
+		r.interruptions, r.interruptedAt = 0, now
+	}
+	if r.interruptions++; r.interruptions > maxInterruptions {
+		r.measure(now, 2*r.probe)
+	}
 }

@@ -2,6 +2,8 @@ package sim
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -11,7 +13,10 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // The names of a sharedDir are numbers. The first ones are contested, and each burst of a step has
@@ -142,5 +147,142 @@ func TestSharedDirectoryRotates(t *testing.T) {
 			w.step(within(callTimeout), r.rng)
 		}
 		r.wantReached(queuedInSharedDir)
+	})
+}
+
+// dirPhase is a step of a job in which each mount handles its own files in one directory.
+type dirPhase struct {
+	name string
+	do   func(ctx context.Context, m *mount, dir cfs.Ino, name string) error
+}
+
+var dirPhases = []dirPhase{
+	{"create", func(ctx context.Context, m *mount, dir cfs.Ino, name string) error {
+		return m.writeAndClose(ctx, dir, name, content(1, 0, 3901))
+	}},
+	{"rename", func(ctx context.Context, m *mount, dir cfs.Ino, name string) error {
+		return m.Rename(ctx, root, dir, name, dir, name+".done", 0)
+	}},
+	{"remove", func(ctx context.Context, m *mount, dir cfs.Ino, name string) error {
+		return m.Unlink(ctx, root, dir, name+".done")
+	}},
+}
+
+// dirCost is the cost of a phase for each file, and the longest time that one file took.
+type dirCost struct {
+	entries, syncs, recalls, requests float64
+	longest                           time.Duration
+}
+
+// measurePhase runs a phase for as many files on each mount.
+func (s *site) measurePhase(mounts []*mount, dir cfs.Ino, files int, p dirPhase) dirCost {
+	totals := func() map[string]float64 {
+		time.Sleep(2 * time.Second) // The leader publishes its count of recalls periodically.
+		sums := s.totals()
+		for _, v := range s.Servers {
+			sums["recalls"] += s.metricsOf(s.registryOf(v))("claudefs_raft_recalls_total", "")
+		}
+		return sums
+	}
+	before := totals()
+	longest := make([]time.Duration, len(mounts))
+	var ranks errgroup.Group
+	for rank, m := range mounts {
+		ranks.Go(func() error {
+			ctx := within(settleTimeout)
+			for i := range files {
+				start := time.Now()
+				if err := p.do(ctx, m, dir, fmt.Sprint(rank, "-", i)); err != nil {
+					return err
+				}
+				longest[rank] = max(longest[rank], time.Since(start))
+			}
+			return m.SyncDir(ctx, dir)
+		})
+	}
+	s.must(ranks.Wait())
+	after := totals()
+	each := func(name string) float64 { return (after[name] - before[name]) / float64(files*len(mounts)) }
+	return dirCost{each("log_entries_per_op"), each("log_syncs_per_op") / float64(len(s.Servers)), each("recalls"), each("requests_per_op"), slices.Max(longest)}
+}
+
+// Up to a point, time slices beat the mounts' direct changes. Those run in parallel, and a simulated
+// leader is never short of CPU time, so with 32 mounts they are faster, and share the log's syncs.
+// The counts include the direct changes before the first slice.
+func TestSharedDirectoryCost(t *testing.T) {
+	testkit.Slow(t)
+	testkit.Bulk(t)
+	for _, c := range []struct {
+		mounts, files int
+		limit         dirCost
+	}{
+		{2, 1000, dirCost{0.2, 0.2, 1, 1, 400 * time.Millisecond}},
+		{5, 500, dirCost{0.3, 0.2, 1, 1, 500 * time.Millisecond}},
+		{8, 400, dirCost{0.3, 0.2, 1, 1, 600 * time.Millisecond}},
+		{32, 40, dirCost{2.05, 0.3, 1, 8, 400 * time.Millisecond}},
+	} {
+		t.Run(fmt.Sprint(c.mounts), func(t *testing.T) {
+			simulate(t, sharedDirPlan(c.mounts), func(r *run) {
+				s := r.sites[0]
+				dir := s.mounts[0].mkdir(cfs.RootIno, "shared")
+				for _, phase := range dirPhases {
+					got, most := s.measurePhase(s.mounts[:c.mounts], dir, c.files, phase), c.limit
+					r.t.Logf("%s: %+v", phase.name, got)
+					if got.entries > most.entries || got.syncs > most.syncs || got.recalls > most.recalls || got.requests > most.requests || got.longest > most.longest {
+						r.t.Errorf("%s costs %+v, want at most %+v", phase.name, got, most)
+					}
+				}
+			})
+		})
+	}
+}
+
+func sharedDirPlan(mounts int) plan {
+	p := threeServers()
+	p.Mounts, p.RequestTime, p.DiskLatency = mounts, 20*time.Microsecond, time.Millisecond
+	return p
+}
+
+// The holder of a slice looks numbered names up in advance. Other mounts create those names in their
+// own turns, and it must then open their files.
+func TestMountsAgreeOnPrefetchedNames(t *testing.T) {
+	const mounts, files = 3, 700
+	p := sharedDirPlan(mounts)
+	p.RequestTime = 50 * time.Microsecond
+	simulate(t, p, func(r *run) {
+		s := r.sites[0]
+		dir := s.mounts[0].mkdir(cfs.RootIno, "shared")
+		var inos [mounts][files]cfs.Ino
+		var queued atomic.Int64
+		var ranks errgroup.Group
+		for rank, m := range s.mounts[:mounts] {
+			ranks.Go(func() (err error) {
+				ctx := within(settleTimeout)
+				for i := 0; i < files && err == nil; i++ {
+					name, start := fmt.Sprint(rank, "-", i), time.Now()
+					if i%10 == 0 {
+						name = fmt.Sprint("0-", i)
+					}
+					err = m.withFile(ctx, dir, name, os.O_WRONLY|os.O_CREATE, func(f openFile) error {
+						a, err := f.Attr(ctx)
+						inos[rank][i] = a.Ino
+						return err
+					})
+					if rank > 0 && time.Since(start) < 6*p.RequestTime {
+						queued.Add(1)
+					}
+				}
+				return errors.Join(err, m.SyncDir(ctx, dir))
+			})
+		}
+		s.must(ranks.Wait())
+		for i := 0; i < files; i += 10 {
+			if inos[1][i] != inos[0][i] || inos[2][i] != inos[0][i] {
+				r.violated("the mounts opened 0-%d as inodes %d, %d and %d", i, inos[0][i], inos[1][i], inos[2][i])
+			}
+		}
+		if queued.Load() < files {
+			r.violated("only %d creates needed no request", queued.Load())
+		}
 	})
 }
