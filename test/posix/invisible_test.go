@@ -2,6 +2,7 @@ package posix
 
 import (
 	bin "encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -54,6 +55,36 @@ func TestDentriesSurviveOtherMounts(t *testing.T) {
 	must(t, c.Kill(leader))
 	must(t, posixcheck.WriteFile(b.Point+"/later", nil))
 	intact("after a change of leader")
+}
+
+// TestSpoolOfDirectories moves directories through a spool on two mounts. Each thread's renames
+// also keep the kernel from moving the other threads' dentries.
+func TestSpoolOfDirectories(t *testing.T) {
+	testkit.Slow(t)
+	if harness.InIdleChild(t) {
+		return
+	}
+	a, b := harness.TwoMounts(t, harness.Start(t, nil))
+	for _, dir := range []string{"/todo", "/run", "/done"} {
+		must(t, os.Mkdir(a.Point+dir, 0o755))
+	}
+	var wg sync.WaitGroup
+	for worker := range 3 {
+		wg.Go(func() {
+			for i := range 4 {
+				at := func(point, dir string) string { return fmt.Sprintf("%s/%s/%d-%d", point, dir, worker, i) }
+				err := errors.Join(os.Mkdir(at(a.Point, "todo"), 0o755), unix.Rename(at(b.Point, "todo"), at(b.Point, "run")))
+				if i%2 == 0 {
+					err = errors.Join(err, os.WriteFile(at(a.Point, "run")+"/result", nil, 0o644))
+				}
+				err = errors.Join(err, unix.Rename(at(a.Point, "run"), at(a.Point, "done")), unix.Rename(at(b.Point, "done"), at(b.Point, "todo")))
+				if err != nil {
+					t.Errorf("job %d-%d: %v", worker, i, err)
+				}
+			}
+		})
+	}
+	wg.Wait()
 }
 
 // TestOpenRaces opens names that other mounts replace and remove all the time.
