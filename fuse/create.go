@@ -111,9 +111,6 @@ func (fs *fileSystem) openExisting(r *request, k entryKey, a *cfs.Attr, in *gofu
 	return nil
 }
 
-// nobodyUID is the user ID that no process or file can have.
-const nobodyUID = ^uint32(0)
-
 // openPermissions returns the permissions that an open with these flags needs.
 func openPermissions(flags uint32) (want uint32) {
 	if flags&kernel.OpenExec != 0 {
@@ -159,14 +156,14 @@ func (fs *fileSystem) mayOpen(r *request, dir cfs.Ino, a cfs.Attr, in *gofuse.Cr
 	if a.UID != in.Uid && a.UID != parent.UID && protectsRegular(parent.Mode) {
 		return cfs.E("open", cfs.Access, nil)
 	}
-	overrides, known := hasCapability(r.pid, in.Uid, unix.CAP_DAC_OVERRIDE)
+	overrides, known := hasCapability(r.credThread(), in.Uid, unix.CAP_DAC_OVERRIDE)
 	if overrides {
 		return nil
 	}
-	caller := cfs.Cred{UID: in.Uid, GID: in.Gid, Groups: groupsOf(r.pid)}
+	caller := cfs.Cred{UID: in.Uid, GID: in.Gid, Groups: groupsOf(r.credThread())}
 	if caller.UID == 0 { // without the capability, a user like any other
-		if caller.UID = nobodyUID; a.UID == 0 {
-			a.UID = nobodyUID
+		if caller.UID = unknownID; a.UID == 0 {
+			a.UID = unknownID
 		}
 	}
 	allowed := perm.Allowed(caller, &a, acl, want)

@@ -496,7 +496,7 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *gofuse.CopyFileR
 		return 0, r.end(err)
 	}
 	var mask cfs.SetMask
-	if !hasFsetid(r.pid, in.Uid) {
+	if !r.hasFsetid(in.Uid) {
 		mask = cfs.SetKillPriv
 	}
 	var n uint64

@@ -75,6 +75,8 @@ type fileSystem struct {
 	strict bool
 	// commitOnClose is Options.CommitOnClose.
 	commitOnClose bool
+	// idmap is Options.IDMap.
+	idmap bool
 	// directMaps: the kernel maps files whose handles are read and written past its pages (Linux 6.6).
 	directMaps bool
 	// setxattrExt: the kernel's requests to set an attribute have flags of its own (Linux 5.14).
@@ -162,7 +164,7 @@ func (fs *fileSystem) OnUnmount() {
 }
 
 // cred is on whose behalf a request comes. The kernel has checked permissions.
-func cred(h *gofuse.InHeader) cfs.Cred { return cfs.Cred{UID: h.Uid, GID: h.Gid} }
+func cred(h *gofuse.InHeader) cfs.Cred { return cfs.Cred{UID: storedID(h.Uid), GID: storedID(h.Gid)} }
 
 // maker is cred of a request that makes an inode. The kernel leaves the umask to us
 // (CAP_DONT_MASK), since a default ACL takes its place.
@@ -208,7 +210,7 @@ func (fs *fileSystem) fillAttr(out *gofuse.Attr, a *cfs.Attr) {
 	out.Ctime, out.Ctimensec = splitNS(a.CtimeNS)
 	out.Mode = a.Mode
 	out.Nlink = a.Nlink
-	out.Uid, out.Gid = fs.owners.show(a.UID, a.GID)
+	out.Uid, out.Gid = fs.showOwner(a)
 	out.Rdev = a.Rdev
 	out.Blksize = preferredIOBytes
 }

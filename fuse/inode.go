@@ -42,7 +42,7 @@ func (fs *fileSystem) Statx(cancel <-chan struct{}, in *gofuse.StatxIn, out *gof
 	out.Blksize = preferredIOBytes
 	out.Ino, out.Size, out.Blocks = shownIno(a.Ino, fs.liveInodes), a.Size, a.Blocks
 	out.Mode, out.Nlink = uint16(a.Mode), a.Nlink
-	out.Uid, out.Gid = fs.owners.show(a.UID, a.GID)
+	out.Uid, out.Gid = fs.showOwner(&a)
 	// The reverse of new_encode_dev of linux/kdev_t.h, which is how Rdev came.
 	out.RdevMajor, out.RdevMinor = a.Rdev&0xfff00>>8, a.Rdev&0xff|a.Rdev>>12&0xfff00
 	out.Atime.Sec, out.Atime.Nsec = splitNS(a.AtimeNS)

@@ -189,7 +189,7 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 		client: cfg.Client, log: cfg.Logger, done: make(chan struct{}), departed: make(chan struct{}),
 	}
 	s.fs.owners, s.fs.strict, s.fs.liveInodes = owners{cfg.UID, cfg.GID}, cfg.Strict, cfg.LiveInodes
-	s.fs.commitOnClose = cfg.CommitOnClose
+	s.fs.commitOnClose, s.fs.idmap = cfg.CommitOnClose, cfg.IDMap
 	s.fs.timeoutNS.Store(int64(cfg.Timeout))
 	if cfg.Client != nil {
 		s.fs.traces, s.fs.users = cfg.Client.Traces(), cfg.Client.Stats().Users()
@@ -269,6 +269,7 @@ func mountOptions(cfg Config) gofuse.MountOptions {
 		EnableLocks:          true,
 		EnableSymlinkCaching: true, // an inode's target never changes
 		EnableAcl:            true, // the kernel enforces what the cluster keeps
+		IDMappedMount:        cfg.IDMap,
 		ExtraCapabilities:    capabilities,
 		Logger:               slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 		PanicHandler: func(cause any) gofuse.Status {

@@ -110,9 +110,9 @@ func reportQuota(r *request, caller gofuse.Owner, arg, out []byte) error {
 	}
 	own := []uint32{caller.Uid}
 	if q.Kind == cfs.OwnerGroup {
-		own = append(groupsOf(r.pid), caller.Gid)
+		own = append(groupsOf(r.credThread()), caller.Gid)
 	}
-	if caller.Uid != 0 && !slices.Contains(own, q.ID) {
+	if caller.Uid == unknownID || caller.Uid != 0 && !slices.Contains(own, q.ID) {
 		return cfs.E("quota", cfs.Permission, nil)
 	}
 	dir := r.node

@@ -29,7 +29,7 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *gofuse.InHeader, name st
 	if cfs.KindOf(err) == cfs.NotFound && k.dir.MayInherit(name) {
 		// The kernel would refuse to create a real entry in place of one that it has found.
 		if k.dir.IsSnapshot() || !inMkdir(r.pid) {
-			a, err = fs.LookupInherited(r, cfs.Cred{UID: h.Uid, GID: h.Gid, Groups: groupsOf(r.pid)}, cfs.RootIno, k.dir, name)
+			a, err = fs.lookupInherited(r, h, k)
 		}
 	} else if cfs.KindOf(err) == cfs.NotFound {
 		if ttl := fs.entryTimeout(r, k, 0); ttl > 0 {
@@ -42,6 +42,18 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *gofuse.InHeader, name st
 		fs.fillEntry(r, out, k, &a)
 	}
 	return r.end(err)
+}
+
+// lookupInherited finds the way to a directory's past in the snapshots of its ancestors. The
+// kernel has not walked the path in such a snapshot, so the cluster checks that the caller may.
+func (fs *fileSystem) lookupInherited(r *request, h *gofuse.InHeader, k entryKey) (cfs.Attr, error) {
+	caller := cred(h)
+	caller.Groups = groupsOf(r.credThread())
+	a, err := fs.LookupInherited(r, caller, cfs.RootIno, k.dir, k.name)
+	if err == nil && h.Uid == unknownID && k.dir.IsSnapshotsDir() {
+		return cfs.Attr{}, cfs.Errorf("lookup", cfs.Access, "the caller is unknown")
+	}
+	return a, err
 }
 
 // Forget reports that the kernel has evicted an inode with its pages. A node ID is an inode number,

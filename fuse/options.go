@@ -36,6 +36,9 @@ type Options struct {
 	Suid, Dev bool
 	// AllowOther lets other users in; root's mounts always do.
 	AllowOther bool
+	// IDMap allows ID-mapped bind mounts of the mount (Linux 6.12). Most requests then name no
+	// caller, so the daemon denies what only it could have allowed, also to root.
+	IDMap bool
 	// UID and GID, where there are any, are shown as the owner of everything.
 	UID, GID *uint32
 	// Timeout is how long an operation may wait for the cluster before it fails with EIO; 0: for ever.

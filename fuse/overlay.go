@@ -59,7 +59,7 @@ func (w *workDirs) isCopy(ino cfs.Ino) bool {
 // process that mounted it. If its caller lacks CAP_FSETID, the only sign of a write is an empty
 // SETATTR before it. A truncation has no sign, so it counts only if /proc shows the caller.
 func (fs *fileSystem) overlayKillsPriv(r *request, mask cfs.SetMask) (bool, error) {
-	if r.cred.UID != 0 || mask != 0 && mask&(cfs.SetSize|cfs.SetKillPriv) != cfs.SetSize {
+	if r.cred.UID != 0 && !fs.idmap || mask != 0 && mask&(cfs.SetSize|cfs.SetKillPriv) != cfs.SetSize {
 		return false, nil
 	}
 	if setID, err := fs.HasSetID(r, r.node); err != nil || !setID {

@@ -37,9 +37,10 @@ const (
 // sends LOOKUP for each component, which shows whether the directory is one of them.
 //
 // The rechecker only ever refuses. It leaves user 0 to the kernel, and also threads whose
-// credentials fusehost.Threads does not report.
+// credentials fusehost.Threads does not report. With Options.IDMap it checks only owners.
 type rechecker struct {
 	fs     *fileSystem
+	owners shownOwners
 	shards [inoTableShards]struct {
 		sync.Mutex
 		callers twogen.Map[uint32, caller]
@@ -81,7 +82,7 @@ func (c *rechecker) update(tid uint32, f func(*caller)) {
 }
 
 // isRechecked reports whether a request's caller is subject to the rechecker.
-func (r *request) isRechecked() bool { return r.pid != 0 && r.cred.UID != 0 }
+func (r *request) isRechecked() bool { return r.credThread() != 0 && r.cred.UID != 0 }
 
 // replied records a reply to GETATTR.
 func (c *rechecker) replied(r *request, out *gofuse.AttrOut) {
@@ -214,10 +215,13 @@ func (c *rechecker) checkInode(r *request, want uint32) error {
 // checkOwner checks a request that only the inode's owner may make. The kernel does not refresh
 // the owner before it.
 func (c *rechecker) checkOwner(r *request) error {
-	if !r.isRechecked() {
+	if !r.isRechecked() && !c.fs.idmap {
 		return nil
 	}
 	a, err := c.attr(r, r.node)
+	if err == nil && c.fs.idmap {
+		return c.owners.check(r, a.UID)
+	}
 	if err != nil || a.UID == r.cred.UID {
 		return gone(err)
 	}

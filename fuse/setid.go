@@ -36,7 +36,7 @@ func (fs *fileSystem) killPriv(r *request, h *gofuse.InHeader, ino cfs.Ino) erro
 // CAP_FSETID.
 func (fs *fileSystem) killPrivUnlessCapable(r *request, h *gofuse.InHeader, ino cfs.Ino) error {
 	a, err := fs.inodes.GetAttr(r, ino)
-	if err != nil || !perm.HasSetID(a.Mode) || hasFsetid(r.pid, h.Uid) {
+	if err != nil || !perm.HasSetID(a.Mode) || r.hasFsetid(h.Uid) {
 		return err
 	}
 	return fs.killPriv(r, h, ino)
@@ -50,7 +50,7 @@ func (fs *fileSystem) killSetgid(r *request, h *gofuse.InHeader, a, want *cfs.At
 		return 0
 	}
 	_, gid := fs.owners.show(a.UID, a.GID)
-	if h.Gid == gid || slices.Contains(groupsOf(r.pid), gid) || hasFsetid(r.pid, h.Uid) {
+	if h.Gid == gid || slices.Contains(groupsOf(r.credThread()), gid) || r.hasFsetid(h.Uid) {
 		return 0
 	}
 	want.Mode = a.Mode & cfs.ModePerm &^ cfs.ModeSetgid
@@ -71,10 +71,10 @@ func (fs *fileSystem) withKillPriv(r *request, h *gofuse.InHeader, ino cfs.Ino, 
 }
 
 // hasFsetid reports whether the caller has CAP_FSETID. If that is unknown, it reports whether the
-// caller is root.
-func hasFsetid(tid, uid uint32) bool {
-	has, known := hasCapability(tid, uid, unix.CAP_FSETID)
-	return has || !known && uid == 0
+// caller is root. With an ID map, user 0 may be the root of a container.
+func (r *request) hasFsetid(uid uint32) bool {
+	has, known := hasCapability(r.credThread(), uid, unix.CAP_FSETID)
+	return has || !known && uid == 0 && !r.fs.idmap
 }
 
 // privVersions counts the events after which a file may have a set-ID bit or a capability: recalls,

@@ -15,8 +15,11 @@ func TestHasFsetidWithoutCredentialsInProc(t *testing.T) {
 		{"user in another PID namespace", 0, 1234, false},
 		{"thread that acts for another user", os.Getpid(), os.Geteuid() + 1, false},
 	} {
-		if got := hasFsetid(uint32(k.pid), uint32(k.uid)); got != k.want {
+		if got := (&request{fs: &fileSystem{}, pid: uint32(k.pid)}).hasFsetid(uint32(k.uid)); got != k.want {
 			t.Errorf("%s: got %v, want %v", k.name, got, k.want)
+		}
+		if (&request{fs: &fileSystem{idmap: true}, pid: uint32(k.pid)}).hasFsetid(uint32(k.uid)) {
+			t.Errorf("%s has the capability with an ID map", k.name)
 		}
 	}
 }

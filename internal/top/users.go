@@ -10,7 +10,7 @@ import (
 const (
 	// MaxUsers bounds the users that are counted separately at one time.
 	MaxUsers = 256
-	// OtherUsers stands for the users beyond MaxUsers. It is not a valid user ID.
+	// OtherUsers stands for the users beyond MaxUsers, and for unknown ones. It is not a valid user ID.
 	OtherUsers = math.MaxUint32
 )
 
@@ -55,7 +55,7 @@ func (u *Users) current() map[uint32]*userCounters {
 // find returns nil if the user has to be added.
 func (u *Users) find(uid uint32) *userCounters {
 	m := u.current()
-	if c := m[uid]; c != nil || len(m) < MaxUsers {
+	if c := m[uid]; c != nil || len(m) < MaxUsers && uid != OtherUsers {
 		return c
 	}
 	return &u.other

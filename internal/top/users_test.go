@@ -29,6 +29,14 @@ func TestUsersAreBounded(t *testing.T) {
 	}
 }
 
+func TestUnknownUsersCountAsOthers(t *testing.T) {
+	var u Users
+	u.Op(OtherUsers)
+	if len(u.current()) != 0 || u.other.ops.Load() != 1 {
+		t.Error("an unknown user is counted separately")
+	}
+}
+
 func TestUsersAllocateNothing(t *testing.T) {
 	if invariants.Race {
 		t.Skip("the race detector allocates")

@@ -126,6 +126,25 @@ func checkLifeCycle(t *testing.T, d *driver) {
 	must(t, d.delete(id))
 }
 
+func TestCSIVolumeTakesAnIDMap(t *testing.T) {
+	testkit.Long(t)
+	harness.NeedIDMappedFUSE(t)
+	if inNamespaces(t) {
+		return
+	}
+	d := startDriver(t, "--options=idmap")
+	id := d.create("volume", 1<<30, "")
+	req := &csi.NodePublishVolumeRequest{VolumeId: id, TargetPath: d.path("pod"), VolumeCapability: capability()}
+	req.VolumeCapability.GetMount().VolumeMountGroup = "50"
+	_, err := d.NodePublishVolume(t.Context(), req)
+	must(t, err)
+	bound, err := harness.BindForPod(t, d.path("pod"))
+	must(t, err)
+	harness.WantText(t, harness.InPod(t, bound, "as 1000 100 50 touch f; stat -c %u:%g f"), "1000:50\n")
+	must(t, unix.Unmount(bound, 0))
+	must(t, d.unpublish(id, "pod"))
+}
+
 func TestCSIMountOutlivesDaemons(t *testing.T) {
 	testkit.Long(t)
 	testkit.Exhaustive(t)

@@ -42,11 +42,11 @@ func inNamespaces(t *testing.T) bool {
 	return harness.InNamespaces(t)
 }
 
-func startDriver(t *testing.T) *driver {
-	return startDriverOf(t, testkit.Build(t, "cfs-csi"))
+func startDriver(t *testing.T, mountFlags ...string) *driver {
+	return startDriverOf(t, testkit.Build(t, "cfs-csi"), mountFlags...)
 }
 
-func startDriverOf(t *testing.T, binary string) *driver {
+func startDriverOf(t *testing.T, binary string, mountFlags ...string) *driver {
 	d := &driver{t: t, binary: binary, dir: harness.TempDir(t)}
 	d.cluster, d.controllerToken, d.nodeToken = startCluster(t)
 	t.Cleanup(func() {
@@ -62,7 +62,7 @@ func startDriverOf(t *testing.T, binary string) *driver {
 	})
 	d.startController()
 	d.start("node", "--socket", d.path("node.sock"), "--node-name=node1", "--mount-dir", d.path("mounts"))
-	d.startMounts()
+	d.startMounts(mountFlags...)
 	d.ControllerClient, d.NodeClient = csi.NewControllerClient(d.dial("controller.sock")), csi.NewNodeClient(d.dial("node.sock"))
 	return d
 }

@@ -84,7 +84,7 @@ func (d *Dev) start(mount func() (int, error)) (err error) {
 	if d.fd, err = mount(); err != nil {
 		return err
 	}
-	if d.conn, d.initRequest, d.initReply, err = handshake(d.fd, d.server, d.cfg.Root, false); err != nil {
+	if d.conn, d.initRequest, d.initReply, err = handshake(d.fd, d.server, &d.cfg, false); err != nil {
 		return errors.Join(err, unix.Close(d.fd))
 	}
 	d.fs.Connect(d.conn) // No request is read before Serve.

@@ -10,6 +10,8 @@ import (
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cfs"
 )
 
 func TestCountCPUs(t *testing.T) {
@@ -209,5 +211,23 @@ func check(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestHandshakeRefusesIDMapOnOldKernels(t *testing.T) {
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	check(t, err)
+	defer unix.Close(pair[0])
+	defer unix.Close(pair[1])
+	request := make([]byte, inHeaderBytes+64)
+	binary.LittleEndian.PutUint32(request, uint32(len(request)))
+	binary.LittleEndian.PutUint32(request[opcodeAt:], opInit)
+	binary.LittleEndian.PutUint32(request[inHeaderBytes:], 7)
+	binary.LittleEndian.PutUint32(request[inHeaderBytes+4:], 40)
+	_, err = unix.Write(pair[0], request)
+	check(t, err)
+	d := newDev(Config{Options: gofuse.MountOptions{IDMappedMount: true}}, syncFS{})
+	if _, _, _, err := handshake(pair[1], d.server, &d.cfg, false); cfs.KindOf(err) != cfs.Unsupported {
+		t.Errorf("handshake: %v, want Unsupported", err)
 	}
 }

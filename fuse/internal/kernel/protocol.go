@@ -114,7 +114,7 @@ func closeDev(log *slog.Logger, fd int) {
 }
 
 // handshake answers the first request of a new connection. It returns that request and the reply.
-func handshake(fd int, server *gofuse.ProtocolServer, root cfs.Ino, uring bool) (c *Conn, request, reply []byte, err error) {
+func handshake(fd int, server *gofuse.ProtocolServer, cfg *Config, uring bool) (c *Conn, request, reply []byte, err error) {
 	buf := make([]byte, requestBufferBytes)
 	n, err := readRequest(fd, buf)
 	if err != nil {
@@ -127,10 +127,13 @@ func handshake(fd int, server *gofuse.ProtocolServer, root cfs.Ino, uring bool) 
 	if uring && settings.Flags64()&gofuse.CAP_OVER_IO_URING == 0 {
 		return nil, nil, nil, fmt.Errorf("%w: the kernel does not support it", ErrNoURing)
 	}
+	if cfg.Options.IDMappedMount && settings.Flags64()&gofuse.CAP_ALLOW_IDMAP == 0 {
+		return nil, nil, nil, cfs.Errorf("", cfs.Unsupported, "option idmap requires Linux 6.12 or later")
+	}
 	if _, err := unix.Write(fd, reply); err != nil {
 		return nil, nil, nil, os.NewSyscallError("reply to INIT", err)
 	}
-	c, err = newConn(fd, root, settings, uring)
+	c, err = newConn(fd, cfg.Root, settings, uring)
 	return c, slices.Clone(buf[:n]), reply, err
 }
 

@@ -79,7 +79,7 @@ func (u *uring) start(mount func() (int, error)) error {
 	}
 	if err = u.awaitThreads(); err == nil {
 		if u.fd, err = mount(); err == nil {
-			u.conn, _, _, err = handshake(u.fd, u.server, u.cfg.Root, true)
+			u.conn, _, _, err = handshake(u.fd, u.server, &u.cfg, true)
 		}
 	}
 	if err != nil && u.fd >= 0 {

@@ -131,6 +131,9 @@ func (c *Config) fixedSettings(cl *client.Client) map[string]string {
 		"--cache-dir": c.CacheDir, "--coherence": coherence,
 		"option uid": id(o.UID), "option gid": id(o.GID), "option context": o.SecurityContext,
 	}
+	if settings["option idmap"] = ""; o.IDMap {
+		settings["option idmap"] = "true"
+	}
 	for name, on := range map[string]bool{
 		"--write-passthrough": c.WritePassthrough, "option ro": o.ReadOnly, "option noatime": o.NoAtime,
 		"option noexec": o.NoExec, "option nosymfollow": o.NoSymfollow, "option sync": o.Sync,
