@@ -68,7 +68,7 @@ func TestErrorNumbers(t *testing.T) {
 		{"rename of a file over a directory", unix.Rename(dir+"/file", dir+"/full"), unix.EISDIR},
 		{"rename without replacing", unix.Renameat2(unix.AT_FDCWD, dir+"/file", unix.AT_FDCWD, dir+"/full", unix.RENAME_NOREPLACE), unix.EEXIST},
 		{"exchange with nothing", unix.Renameat2(unix.AT_FDCWD, dir+"/file", unix.AT_FDCWD, dir+"/none", unix.RENAME_EXCHANGE), unix.ENOENT},
-		{"rename leaving a whiteout", unix.Renameat2(unix.AT_FDCWD, dir+"/file", unix.AT_FDCWD, dir+"/y", unix.RENAME_WHITEOUT), unix.EINVAL},
+		{"exchange leaving a whiteout", unix.Renameat2(unix.AT_FDCWD, dir+"/file", unix.AT_FDCWD, dir+"/full", unix.RENAME_EXCHANGE|unix.RENAME_WHITEOUT), unix.EINVAL},
 		{"readlink of a file", func() error { _, err := unix.Readlink(dir+"/file", make([]byte, 9)); return err }(), unix.EINVAL},
 		{"truncate of a directory", unix.Truncate(dir+"/full", 0), unix.EISDIR},
 		{"truncate to a negative size", unix.Truncate(dir+"/file", -1), unix.EINVAL},

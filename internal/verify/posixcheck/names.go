@@ -44,9 +44,16 @@ func checkRenameFlags(t *testing.T, a, b string) {
 		t.Errorf("the exchanged directory has mode %o on the other mount", st.Mode)
 	}
 	WantErrno(t, "exchange with nothing", unix.Renameat2(at, a+"/x", at, a+"/none", unix.RENAME_EXCHANGE), unix.ENOENT)
-	WantErrno(t, "whiteout", unix.Renameat2(at, a+"/x", at, a+"/y", unix.RENAME_WHITEOUT), unix.EINVAL)
 	WantErrno(t, "both", unix.Renameat2(at, a+"/x", at, a+"/d", unix.RENAME_EXCHANGE|unix.RENAME_NOREPLACE), unix.EINVAL)
 	Must(t, unix.Renameat2(at, a+"/x", at, a+"/y", unix.RENAME_NOREPLACE))
+	Stat(t, b+"/y") // cached there
+	Must(t, unix.Renameat2(at, a+"/y", at, a+"/z", unix.RENAME_WHITEOUT))
+	for _, dir := range []string{a, b} {
+		old, moved := Stat(t, dir+"/y"), Stat(t, dir+"/z")
+		if old.Mode != unix.S_IFCHR || old.Rdev != 0 || moved.Mode&unix.S_IFMT != unix.S_IFDIR {
+			t.Errorf("in %s, the whiteout is %o %x, and the new name has mode %o", dir, old.Mode, old.Rdev, moved.Mode)
+		}
+	}
 }
 
 func checkSpecialFiles(t *testing.T, a, b string) {
