@@ -189,6 +189,8 @@ func (c *Client) query(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 	if err := c.pace(ctx, 1); err != nil {
 		return nil, err
 	}
+	c.queries.begun.Add(1)
+	defer c.queries.ended.Add(1)
 	if t := c.standIns.Load(); t != nil {
 		return t.Query(ctx, q, c.conn.Query)
 	}

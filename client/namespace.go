@@ -319,6 +319,7 @@ func (c *Client) doNaming(ctx context.Context, cred cfs.Cred, op cfs.Op, then ..
 		dir := &res[len(res)-1]
 		if slice && dir.Attr.Owner == s.ID { // The leader has not checked the lease of the listing.
 			c.cache.RecallListing(op.Dir)
+			defer c.wg.Go(func() { c.returnIdleSlice(op.Dir) })
 		}
 		c.exclusive.adopt(s, dir, 0, g, false)
 	}

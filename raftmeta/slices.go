@@ -52,6 +52,8 @@ func (ch *change) updateSlicesLocked() {
 		switch op := &ch.cmd.Ops[i]; {
 		case op.Kind == cfs.OpAcquire && op.Exclusive:
 			slices.Start(id, op.Ino, now)
+		case op.Kind == cfs.OpSurrender:
+			slices.End(id, op.Ino, now)
 		case ch.Owner && op.Kind.Recalls(cfs.RecallsEntry):
 			slices.Count(id, op.Dir, now)
 		}

@@ -65,6 +65,7 @@ type rotation struct {
 
 	interruptions int
 	interruptedAt time.Duration // the first of them
+	interrupted   bool          // the holder is returning the lease for one
 }
 
 // turn is a member's exclusive access to the directory. Its slice starts when it has the lease.
@@ -181,6 +182,9 @@ func (s *TimeSlices) request(id cfs.SessionID, dir cfs.Ino, now time.Duration) b
 		rate := float64(r.changes) / (now - r.since).Seconds()
 		if r.measure(now, r.probe); rate >= minBaseline {
 			r.baseline, r.measured, r.turn = rate, n, turn{id: id, end: now + takeWithin}
+			// Half a round is forgiven. In its first slice, a member reserves inode numbers, and late
+			// members interrupt it.
+			r.lead = rate * r.sliceLength().Seconds() * float64(n) / 2
 		}
 	}
 	return r.isRotating() && r.turn.id == id
@@ -249,8 +253,20 @@ func (s *TimeSlices) Start(id cfs.SessionID, dir cfs.Ino, now time.Duration) {
 			r.lead, r.probe = most, minProbe
 		}
 	}
-	r.since, r.changes, r.sliced = now, 0, true
+	r.since, r.changes, r.sliced, r.interrupted = now, 0, true, false
 	r.setTurn(turn{id, holding, now + r.sliceLength()})
+}
+
+// End ends the slice of a session that has returned the lease, unless another session has recalled
+// it. The holder then takes it again.
+func (s *TimeSlices) End(id cfs.SessionID, i cfs.Ino, now time.Duration) {
+	switch r := s.dirs[i]; {
+	case !r.isRotating() || r.turn.id != id || r.turn.phase != holding:
+	case r.interrupted:
+		r.interrupted = false
+	default:
+		r.setTurn(turn{id, holding, now})
+	}
 }
 
 // Count records a change that the holder of a directory's lease commits.
@@ -270,6 +286,7 @@ func (s *TimeSlices) NoteRecall(id cfs.SessionID, i cfs.Ino, now time.Duration) 
 	if r.interruptions == 0 || now-r.interruptedAt > memberFor {
 		r.interruptions, r.interruptedAt = 0, now
 	}
+	r.interrupted = true
 	if r.interruptions++; r.interruptions > maxInterruptions {
 		r.measure(now, 2*r.probe)
 	}

@@ -135,6 +135,20 @@ func TestSlicesSurviveOneSlowTurnAndRareRecalls(t *testing.T) {
 	}
 }
 
+func TestReturnEndsSliceUnlessRecalled(t *testing.T) {
+	d := sliceDriver{n: 2}
+	id, _ := d.start()
+	d.take(t, id, 0)
+	d.NoteRecall(outsider, slicedDir, d.now)
+	if d.End(id, slicedDir, d.now); d.admitted(3 - id) {
+		t.Error("another session's recall has ended the slice")
+	}
+	d.take(t, id, 0)
+	if d.End(id, slicedDir, d.now); !d.admitted(3 - id) {
+		t.Error("the next member waits for an idle holder")
+	}
+}
+
 func TestSlicesStop(t *testing.T) {
 	for name, c := range map[string]struct {
 		fail    func(*sliceDriver, cfs.SessionID)
@@ -142,7 +156,10 @@ func TestSlicesStop(t *testing.T) {
 	}{
 		"slower than the baseline": {func(d *sliceDriver, id cfs.SessionID) {
 			d.take(t, id, 0)
-			d.take(t, d.hold(id, 10), 0)
+			for range 3 {
+				id = d.hold(id, 10)
+				d.take(t, id, 0)
+			}
 		}, true},
 		"needed by another session": {func(d *sliceDriver, _ cfs.SessionID) {
 			for range maxInterruptions + 1 {

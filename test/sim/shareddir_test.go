@@ -60,9 +60,9 @@ func (w *sharedDir) step(ctx context.Context, rng *rand.Rand) {
 	w.check(w.steady[2])
 }
 
-// burst changes contested names and its own. It pauses after each change that a time slice would
+// burst changes contested names and its own. It pauses after some changes that a time slice would
 // have queued, so that the leader finds slices to be faster. That excludes the create of a
-// contested name, which is a claim.
+// contested name, which is a claim. A pause after each would end every slice at once.
 func (w *sharedDir) burst(ctx context.Context, m *mount, firstOwn int, rng *rand.Rand) {
 	var changed, removed []int
 	before, start := m.contact(), time.Now()
@@ -79,8 +79,8 @@ func (w *sharedDir) burst(ctx context.Context, m *mount, firstOwn int, rng *rand
 		if queued && m != w.steady[0] { // which may have the lease from mkdir
 			w.world.Log.Info(queuedInSharedDir)
 		}
-		if claim := i < contestedNames && delta >= 0; !queued && !claim {
-			time.Sleep(12 * time.Millisecond)
+		if claim := i < contestedNames && delta >= 0; !queued && !claim && rng.IntN(3) == 0 {
+			time.Sleep(36 * time.Millisecond)
 		}
 		time.Sleep(time.Millisecond)
 	}
@@ -208,7 +208,8 @@ func (s *site) measurePhase(mounts []*mount, dir cfs.Ino, files int, p dirPhase)
 
 // Up to a point, time slices beat the mounts' direct changes. Those run in parallel, and a simulated
 // leader is never short of CPU time, so with 32 mounts they are faster, and share the log's syncs.
-// The counts include the direct changes before the first slice.
+// The counts include the direct changes before the first slice. The mount that made the last change
+// of a phase may load the listing in the next, which costs one recall for each file.
 func TestSharedDirectoryCost(t *testing.T) {
 	testkit.Slow(t)
 	testkit.Bulk(t)
@@ -216,10 +217,10 @@ func TestSharedDirectoryCost(t *testing.T) {
 		mounts, files int
 		limit         dirCost
 	}{
-		{2, 1000, dirCost{0.2, 0.2, 1, 1, 400 * time.Millisecond}},
-		{5, 500, dirCost{0.3, 0.2, 1, 1, 500 * time.Millisecond}},
-		{8, 400, dirCost{0.3, 0.2, 1, 1, 600 * time.Millisecond}},
-		{32, 40, dirCost{2.05, 0.3, 1, 8, 400 * time.Millisecond}},
+		{2, 1000, dirCost{0.2, 0.2, 2, 1, 400 * time.Millisecond}},
+		{5, 500, dirCost{0.3, 0.2, 2, 1.5, 500 * time.Millisecond}},
+		{8, 400, dirCost{0.3, 0.2, 2, 1.5, 600 * time.Millisecond}},
+		{32, 40, dirCost{2.05, 0.3, 2, 8, 400 * time.Millisecond}},
 	} {
 		t.Run(fmt.Sprint(c.mounts), func(t *testing.T) {
 			simulate(t, sharedDirPlan(c.mounts), func(r *run) {
@@ -241,6 +242,36 @@ func sharedDirPlan(mounts int) plan {
 	p := threeServers()
 	p.Mounts, p.RequestTime, p.DiskLatency = mounts, 20*time.Microsecond, time.Millisecond
 	return p
+}
+
+// A mount with a few changes does not make the others wait for a whole slice.
+func TestIdleHolderEndsItsSlice(t *testing.T) {
+	const slow = 3
+	simulate(t, sharedDirPlan(1+slow), func(r *run) {
+		s, ctx := r.sites[0], within(settleTimeout)
+		dir := s.mounts[0].mkdir(cfs.RootIno, "shared")
+		start := time.Now()
+		var longest time.Duration
+		var ranks errgroup.Group
+		for rank, m := range s.mounts[:1+slow] {
+			ranks.Go(func() (err error) {
+				for i := 0; time.Since(start) < time.Second && err == nil; i++ {
+					began := time.Now()
+					err = m.writeAndClose(ctx, dir, fmt.Sprint(rank, "-", i), []byte("data"))
+					if rank > 0 {
+						time.Sleep(45 * time.Millisecond)
+					} else if began.Sub(start) > 600*time.Millisecond {
+						longest = max(longest, time.Since(began))
+					}
+				}
+				return err
+			})
+		}
+		s.must(ranks.Wait())
+		if longest < 15*time.Millisecond || longest > slow*30*time.Millisecond {
+			r.violated("the busy mount waits up to %v for the turns of %d others", longest, slow)
+		}
+	})
 }
 
 // The holder of a slice looks numbered names up in advance. Other mounts create those names in their
