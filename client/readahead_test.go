@@ -3,6 +3,7 @@ package client_test
 import (
 	"math/rand/v2"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -72,4 +73,29 @@ func testReadAhead(t *testing.T) {
 	if stripes, ratio := run(4096, random...); stripes != 0 || ratio != 1 {
 		t.Errorf("random reads: %d stripes read ahead, %.2f bytes fetched for each byte read", stripes, ratio)
 	}
+}
+
+// A serial reader of 1 MiB, as the kernel is, must not wait a round trip for each read.
+func TestReadAheadHidesLatency(t *testing.T) {
+	testkit.Slow(t)
+	inBubble(t, func(t *testing.T) {
+		const size, mib, roundTrip, maxRoundTrips = 48 << 20, 1 << 20, 20 * time.Millisecond, 10
+		cl := newCluster(t, sixDevices)
+		put(t, cl.mount(t), "f", randomBytes(1, size))
+		c := cl.mount(t, func(cfg *client.Config) { cfg.NoHedge = true })
+		// The kernel reads through whichever handle reaches the end of its window.
+		handles := [2]*client.File{open(t, c, "f", unix.O_RDONLY), open(t, c, "f", unix.O_RDONLY)}
+		for i := range cl.faults {
+			cl.faults[i].delay.Store(int64(roundTrip))
+		}
+		p, start := make([]byte, mib), time.Now()
+		for i := range size / mib {
+			_, err := handles[i%2].Read(t.Context(), p, uint64(i*mib))
+			must(t, err)
+		}
+		n := time.Since(start) / roundTrip
+		if t.Logf("%d round trips", n); n > maxRoundTrips {
+			t.Errorf("want at most %d", maxRoundTrips)
+		}
+	})
 }

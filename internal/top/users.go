@@ -10,7 +10,7 @@ import (
 const (
 	// MaxUsers bounds the users that are counted separately at one time.
 	MaxUsers = 256
-	// OtherUsers stands for the users beyond MaxUsers, and for unknown ones. It is not a valid user ID.
+	// OtherUsers stands for unknown users and for those beyond MaxUsers. It is not a valid user ID.
 	OtherUsers = math.MaxUint32
 )
 

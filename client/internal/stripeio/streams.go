@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// maxStreams bounds the streams of one file, and maxCandidates the recent reads that may begin one.
+	// maxStreams bounds the streams of a file, and maxCandidates the recent reads that may begin one.
 	maxStreams, maxCandidates = 64, 64
 	// minWindow is the size of a stream's first window. A request for it costs little more than one
 	// for a single block.
