@@ -176,7 +176,8 @@ func (s *TimeSlices) request(id cfs.SessionID, dir cfs.Ino, now time.Duration) b
 	r.join(id, now)
 	r.changes++
 	switch n := len(r.members); {
-	case n < 2 || n > maxMembers || r.isRotating() && n > 2*r.measured: // The baseline grows with them.
+	case n < 2 || n > maxMembers || r.isRotating() && n > 2*r.measured:
+		// More members would be faster without slices than the baseline says.
 		r.measure(now, r.probe)
 	case !r.isRotating() && now-r.since >= r.probe:
 		rate := float64(r.changes) / (now - r.since).Seconds()

@@ -206,7 +206,7 @@ func (s *site) measurePhase(mounts []*mount, dir cfs.Ino, files int, p dirPhase)
 	return dirCost{each("log_entries_per_op"), each("log_syncs_per_op") / float64(len(s.Servers)), each("recalls"), each("requests_per_op"), slices.Max(longest)}
 }
 
-// Up to a point, time slices beat the mounts' direct changes. Those run in parallel, and a simulated
+// Time slices beat the direct changes of a few mounts. Those run in parallel, and a simulated
 // leader is never short of CPU time, so with 32 mounts they are faster, and share the log's syncs.
 // The counts include the direct changes before the first slice. The mount that made the last change
 // of a phase may load the listing in the next, which costs one recall for each file.
@@ -274,8 +274,8 @@ func TestIdleHolderEndsItsSlice(t *testing.T) {
 	})
 }
 
-// The holder of a slice looks numbered names up in advance. Other mounts create those names in their
-// own turns, and it must then open their files.
+// The holder of a slice looks numbered names up in advance. Other mounts create those names in
+// their own turns, and it must then open their files.
 func TestMountsAgreeOnPrefetchedNames(t *testing.T) {
 	const mounts, files = 3, 700
 	p := sharedDirPlan(mounts)
