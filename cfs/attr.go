@@ -41,6 +41,17 @@ type Attr struct {
 	Volume VolumeID
 	// HasSnapshots marks a directory that cannot be removed because it has snapshots.
 	HasSnapshots bool
+	// ContentGen is the Gen of the last change to a file's content, or 0 if that may be Gen.
+	ContentGen uint64
+}
+
+// ContentVersion returns a number that changes with the file's committed bytes and size. From
+// LevelDelegations on, other changes of the inode leave it as it is.
+func (a *Attr) ContentVersion() uint64 {
+	if a.ContentGen != 0 {
+		return a.ContentGen
+	}
+	return a.Gen
 }
 
 // IsDir reports a directory.

@@ -50,9 +50,12 @@ const (
 	// LevelReplay adds absences, after which a client replays its buffered changes, claims on
 	// directory entries, and the record of which sessions have changed a directory.
 	LevelReplay
+	// LevelDelegations adds the version of a file's content, lock leases, exclusive leases on existing
+	// files, and queued links.
+	LevelDelegations
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelReplay
+	MaxLevel = LevelDelegations
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.

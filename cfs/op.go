@@ -17,7 +17,8 @@ const (
 	// From LevelObjects on, SetAtime and SetMtime in Mask give the new inode those times of Attr.
 	// With KeepSize, quotas count the inode but do not refuse it (LevelSuspension).
 	OpCreate OpKind = iota + 1
-	// OpLink adds a name to an inode {Ino, Dir, Name}.
+	// OpLink adds a name to an inode {Ino, Dir, Name}. With Lease, the session must have the exclusive
+	// leases of both (LevelDelegations).
 	OpLink
 	// OpUnlink removes a name that is not a directory {Dir, Name, Hold, Ino: what the session takes the name
 	// for, 0 for anything; another is Conflict, since Hold was decided for it}.
@@ -73,7 +74,8 @@ const (
 	OpSurrender
 	// OpLock sets a lock of this session, or removes one {Ino, Lock}. Another's in the way is Locked.
 	// With Exclusive, from LevelGateways on, it takes the lock over from an earlier session of the same
-	// key and name, and is NoLease if that does not hold it.
+	// key and name, and is NoLease if that does not hold it. From LevelDelegations on, Flags are those of
+	// lock leases; see LockKeep.
 	OpLock
 	// OpSetConsumer makes a consumer of the journal {Name}, which needs what comes after, or records how far one is
 	// {Name, Index: the first log index that it still needs}. It never goes back.
@@ -184,6 +186,11 @@ const (
 	OpCheckpoint
 	// OpReplay changes the replay state of a session {Sess, Flags: a ReplayStep, and its fields}.
 	OpReplay
+	// OpAcquireFile gives the session the exclusive lease of an existing file {Ino, Exclusive: the leader
+	// has made sure that no other session uses it}, unless another session has the lease of the file or of
+	// a directory that contains it. It never fails. If it takes effect, Result.Attr is set, and
+	// Result.DirWas is the file's previous generation.
+	OpAcquireFile
 	opKindEnd
 )
 
@@ -327,7 +334,7 @@ type Result struct {
 	// DirWas is Dir's generation before the change, where the change was to one
 	// directory: who knew all its names then knows them now.
 	DirWas uint64
-	// Session is the one that OpOpenSession made; see also OpAcquire.
+	// Session is the one that OpOpenSession made; see also OpAcquire and LockKeep.
 	Session SessionID
 }
 

@@ -114,6 +114,8 @@ var opRules = [opKindEnd]opRule{
 
 	OpCheckpoint: {"checkpoint", ByLeader, LevelCheckpoints, RecallsNothing},
 	OpReplay:     {"replay", ByLeader, LevelReplay, RecallsNothing},
+
+	OpAcquireFile: {"acquire_file", BySession, LevelDelegations, RecallsAttr},
 }
 
 func (k OpKind) rule() opRule {

@@ -47,7 +47,7 @@ const (
 	// QueryUsage returns the usage of each placement group: Usage.
 	QueryUsage
 	// QueryLock finds a conflicting lock {Ino, Lock, Session}: Lock, of type LockNone if there is
-	// none.
+	// none. The lock lease of a silent session counts as a lock.
 	QueryLock
 	// QueryJournal lists changes from {Index, Off: the position within that entry, Limit}, and
 	// waits up to {WaitMS} for one: Changes. Next.Off is the first retained index, which Index 0
@@ -144,6 +144,8 @@ type Query struct {
 	Epoch   uint64
 	Open    bool // QueryExtents: the session has the inode open from now on
 	Write   bool // with Open: and may write to it
+	// Passive is set with Write if no handle has written, or was opened in order to write.
+	Passive bool
 	// Ahead, of QueryExtents, are inodes that the session may read next, at most MaxAhead.
 	Ahead []Ino
 	// OpenListed makes QueryReadDir open that many of the first regular files for the session, up
@@ -281,6 +283,8 @@ type Answer struct {
 	// Shared is set by QueryExtents with Open if several sessions have the inode open and one may
 	// write. Otherwise the session is notified before that happens.
 	Shared bool
+	// Quiet is set with Shared if all other sessions that may write are passive.
+	Quiet bool
 	// Ahead are the files of Query.Ahead or Query.OpenListed that were opened and leased.
 	Ahead     []Opened
 	Lock      Lock

@@ -36,6 +36,9 @@ const (
 	ReplayEnd
 	// ReplayRelease ends some of a suspended session's holds of inodes without a name.
 	ReplayRelease
+	// ReplayBreakLease ends a suspended session's lock lease {Ino, Lock: Kind}, which breaks its
+	// LockClaimID (LevelDelegations).
+	ReplayBreakLease
 )
 
 // ClaimID returns the hash by which a name in a directory is compared during an absence.

@@ -79,7 +79,8 @@ type RecallKind uint32
 
 // The kinds of recalls. Each line says which fields of wirepb.Recall it reads.
 const (
-	// RecallAttr: the attributes and extents of {Ino} change.
+	// RecallAttr: the attributes and extents of {Ino} change. With {AttrsOnly} its bytes stay, and AckOpen
+	// keeps a lease on them. With {Idle} nothing changes yet: AckClosed says that the file is not open.
 	RecallAttr RecallKind = iota + 1
 	// RecallName: the name {Dir, Name} changes.
 	RecallName
@@ -101,6 +102,8 @@ const (
 	RecallSync
 	// RecallRanges ends the session's range leases on {Ino}. It commits their data, and answers AckDropped.
 	RecallRanges
+	// RecallLocks asks the session to return its lock leases on {Ino}: AckDropped.
+	RecallLocks
 )
 
 // AckKind is how a recall is answered. The numbers are stable.
@@ -113,4 +116,5 @@ const (
 	AckReport                     // with the attributes
 	AckWrites                     // the inode is open, for writing too
 	AckSynced                     // everything is committed
+	AckClosed                     // the inode is not open, and its next open is a query
 )

@@ -11,7 +11,7 @@ func QueryToPB(q *cfs.Query) *wirepb.Query {
 		Kind: uint32(q.Kind), Ino: uint64(q.Ino), Dir: uint64(q.Dir), Name: nameToPB(q.Name),
 		Off: q.Off, End: q.End, Limit: q.Limit, WithAttrs: q.WithAttrs, ByCookie: q.ByCookie, RecallIdle: q.RecallIdle,
 		ExportRoot: uint64(q.ExportRoot), Stride: q.Stride, RecordLen: q.RecordLen, Since: q.Since,
-		Queued: q.Queued, Scan: scanToPB(q.Scan), Subscription: subscriptionToPB(q.Subscription),
+		Queued: q.Queued, Passive: q.Passive, Scan: scanToPB(q.Scan), Subscription: subscriptionToPB(q.Subscription),
 		Pg: uint32(q.PG), StripeSession: uint64(q.Stripe.Session), StripeCounter: q.Stripe.Counter,
 		Stripes: list(q.Stripes, stripeRefToPB), BeforeNs: q.BeforeNS,
 		Session: uint64(q.Session), Epoch: q.Epoch, Open: q.Open, Write: q.Write, Lock: lockToPB(q.Lock), Index: q.Index, WaitMs: q.WaitMS,
@@ -42,7 +42,7 @@ func QueryFromPB(m *wirepb.Query) (*cfs.Query, error) {
 		Cred:  credFromPB(m.GetUid(), m.GetGid(), m.GetGroups(), m.GetEnforce()),
 		Ahead: list(m.GetAhead(), func(i uint64) cfs.Ino { return cfs.Ino(i) }), OpenListed: m.GetOpenListed(),
 		Stride: m.GetStride(), RecordLen: m.GetRecordLen(), Since: m.GetSince(),
-		Queued: m.GetQueued(), Scan: r.scan(m.GetScan()), Subscription: r.subscription(m.GetSubscription()),
+		Queued: m.GetQueued(), Passive: m.GetPassive(), Scan: r.scan(m.GetScan()), Subscription: r.subscription(m.GetSubscription()),
 		Names: list(m.GetNames(), func(b []byte) string { return r.entry("name", b) }), Snapshot: m.GetSnapshot(),
 		Inos: list(m.GetInos(), func(i uint64) cfs.Ino { return cfs.Ino(i) }),
 	}
@@ -70,7 +70,7 @@ func AnswerToPB(a *cfs.Answer) *wirepb.Answer {
 		Freed: list(a.Freed, func(f cfs.Freed) *wirepb.Freed {
 			return &wirepb.Freed{Pos: f.Pos, Pg: uint32(f.PG), StripeSession: uint64(f.Stripe.Session), StripeCounter: f.Stripe.Counter}
 		}),
-		More: a.More, ByCookie: a.ByCookie, NoXattrs: a.NoXattrs, Relayed: a.Relayed, PauseUs: a.PauseUS, Sweep: a.Sweep, Resumed: a.Resumed,
+		More: a.More, ByCookie: a.ByCookie, NoXattrs: a.NoXattrs, Relayed: a.Relayed, Quiet: a.Quiet, PauseUs: a.PauseUS, Sweep: a.Sweep, Resumed: a.Resumed,
 		Stripes: list(a.Stripes, func(s cfs.StripeInfo) *wirepb.StripeInfo {
 			return &wirepb.StripeInfo{Ref: stripeRefToPB(s.StripeRef), Len: s.Len, Refs: s.Refs, Live: s.Live}
 		}),
@@ -111,7 +111,7 @@ func AnswerFromPB(m *wirepb.Answer) (*cfs.Answer, error) {
 		Freed: list(m.GetFreed(), func(f *wirepb.Freed) cfs.Freed {
 			return cfs.Freed{Pos: f.GetPos(), PG: cfs.PGID(f.GetPg()), Stripe: cfs.StripeID{Session: cfs.SessionID(f.GetStripeSession()), Counter: f.GetStripeCounter()}}
 		}),
-		More: m.GetMore(), ByCookie: m.GetByCookie(), NoXattrs: m.GetNoXattrs(), Relayed: m.GetRelayed(),
+		More: m.GetMore(), ByCookie: m.GetByCookie(), NoXattrs: m.GetNoXattrs(), Relayed: m.GetRelayed(), Quiet: m.GetQuiet(),
 		PauseUS: m.GetPauseUs(), Sweep: m.GetSweep(), Resumed: m.GetResumed(),
 		Stripes: list(m.GetStripes(), func(s *wirepb.StripeInfo) cfs.StripeInfo {
 			return cfs.StripeInfo{StripeRef: stripeRefFromPB(s.GetRef()), Len: s.GetLen(), Refs: s.GetRefs(), Live: s.GetLive()}

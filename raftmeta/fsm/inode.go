@@ -10,8 +10,12 @@ func (vw *view) inode(i cfs.Ino) (*schema.Inode, bool) {
 	return txn.Load(&vw.View, schema.InodeKey(i), schema.DecodeInode)
 }
 
-// putInode stores a changed inode under a new generation.
+// putInode stores a changed inode under a new generation. A file's content keeps its version, unless
+// the caller has set ContentGen to the command's index.
 func (t *tx) putInode(n *schema.Inode) {
+	if n.ContentGen = n.ContentVersion(); n.ContentGen == t.Index || !n.IsRegular() || !t.features().delegates {
+		n.ContentGen = 0
+	}
 	n.Gen = t.Index
 	if t.features().replicated && !t.merging {
 		t.versions.advanceChanged(n)
@@ -34,6 +38,16 @@ func (t *tx) storeInode(n *schema.Inode) {
 // touch stores a changed inode with a new ctime.
 func (t *tx) touch(n *schema.Inode) {
 	n.CtimeNS = t.Now
+	t.putInode(n)
+}
+
+// touchQueued is touch for a change of a file's names. If the client has queued that, its commit of
+// a later change to the file may have overtaken it.
+func (t *tx) touchQueued(n *schema.Inode, queued bool) {
+	if !queued {
+		n.CtimeNS = t.Now
+	}
+	n.CtimeNS = max(n.CtimeNS, t.Now)
 	t.putInode(n)
 }
 

@@ -109,7 +109,7 @@ func (c lateCheck) setAttr(op *cfs.Op) cfs.Kind {
 	return cfs.KindOK
 }
 
-// names checks a create, unlink, rmdir or rename.
+// names checks a create, link, unlink, rmdir or rename.
 func (c lateCheck) names(op *cfs.Op) cfs.Kind {
 	if slices.ContainsFunc(op.ClaimIDs(), func(id uint64) bool { return c.touched(c.sess, c.since, id) }) {
 		return cfs.Absent // It was broken after the admission, which now fails if it is repeated.
@@ -117,6 +117,14 @@ func (c lateCheck) names(op *cfs.Op) cfs.Kind {
 	switch op.Kind {
 	case cfs.OpCreate:
 		c.raiseWatermark()
+		return c.expect(op.Dir, op.Name, 0, false)
+	case cfs.OpLink:
+		if !c.features().delegates {
+			break
+		}
+		if n, ok := c.inode(op.Ino); !ok || n.Nlink == 0 && n.Flags&schema.Linkable == 0 {
+			return cfs.Superseded
+		}
 		return c.expect(op.Dir, op.Name, 0, false)
 	case cfs.OpUnlink, cfs.OpRmdir:
 		if n, ok := c.inode(op.Ino); op.Ino != NoIno && (!ok || n.Nlink == 0) {

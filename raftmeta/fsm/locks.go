@@ -34,27 +34,55 @@ func (lt *lockTable) remove(i cfs.Ino, l *cfs.Lock) {
 	lt.Delete(schema.LockedByKey(i, l))
 }
 
-// apply sets a lock of the session, or unlocks with LockNone. As in fcntl(2), it splits and merges
-// the owner's existing ranges. The result has the inode's attributes, so that the client can
+// apply executes an OpLock. The result has the inode's attributes, so that the client can
 // revalidate its cache.
 func (lt *lockTable) apply(op *cfs.Op, res *cfs.Result) cfs.Kind {
-	l := op.Lock
-	l.Session = lt.sess
+	l, flags := op.Lock, op.Flags
+	if l.Session = lt.sess; !lt.features().delegates {
+		flags = 0
+	}
 	if k := normalizeLock(&l); k != cfs.KindOK {
 		return k
+	}
+	if flags&cfs.LockReturn != 0 {
+		lt.endLease(lt.sess, op.Ino, l.Kind)
+		return cfs.KindOK
 	}
 	n, ok := lt.inode(op.Ino)
 	if !ok {
 		return cfs.Stale
 	}
+	switch own := lt.leaseOf(lt.sess, op.Ino, l.Kind); {
+	case flags&cfs.LockUnderLease != 0:
+		return lt.setUnderLease(op.Ino, l, own)
+	case own != cfs.LockNone:
+		return cfs.NoLease
+	}
 	res.Attr = n.Attr
-	live := lt.liveLocks(op.Ino, l.Kind)
+	live, leases := lt.liveLocks(op.Ino, l.Kind), lt.leasesAgainst(op.Ino, &l)
 	var earlier map[cfs.SessionID]bool
 	if op.Exclusive && lt.Level() >= cfs.LevelGateways {
-		if earlier = lt.earlierHolders(live, &l); earlier == nil {
+		if earlier = lt.earlierHolders(append(lt.leasesFor(op.Ino, &l), live...), &l); earlier == nil {
 			return cfs.NoLease
 		}
+		leases = nil // The earlier session's lock or lease excludes those of others.
 	}
+	switch k := lt.set(op.Ino, l, live, earlier, true); {
+	case k != cfs.KindOK:
+		return k
+	case len(leases) > 0 && flags&cfs.LockNoRecall != 0:
+		return cfs.Locked
+	case len(leases) > 0:
+		return cfs.Busy
+	case flags&cfs.LockKeep != 0 && lt.beginLease(op.Ino, l.Kind):
+		res.Session = lt.sess
+	}
+	return cfs.KindOK
+}
+
+// set sets a lock among the live ones, or unlocks with LockNone. As in fcntl(2), it splits and merges
+// the owner's existing ranges. It takes over the owner's locks in the earlier sessions.
+func (lt *lockTable) set(ino cfs.Ino, l cfs.Lock, live []cfs.Lock, earlier map[cfs.SessionID]bool, limited bool) cfs.Kind {
 	var old, now []cfs.Lock
 	whole := l
 	for i := range live {
@@ -78,14 +106,14 @@ func (lt *lockTable) apply(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		now = append(now, whole)
 	}
 	more := len(now) - len(old)
-	if more > 0 && (len(live)+more > MaxInodeLocks || lt.Counter(schema.Locks)+uint64(more) > MaxLocks) {
+	if limited && more > 0 && (len(live)+more > MaxInodeLocks || lt.Counter(schema.Locks)+uint64(more) > MaxLocks) {
 		return cfs.TooManyLocks
 	}
 	for i := range old {
-		lt.remove(op.Ino, &old[i])
+		lt.remove(ino, &old[i])
 	}
 	for i := range now {
-		lt.insert(op.Ino, &now[i])
+		lt.insert(ino, &now[i])
 	}
 	if more != 0 {
 		lt.AddCounter(schema.Locks, uint64(more))
@@ -156,7 +184,7 @@ func LocksAgainst(r Reader, i cfs.Ino, l cfs.Lock) ([]cfs.Lock, cfs.Kind, error)
 	return found, cfs.KindOK, t.Err()
 }
 
-// queryLock returns the first conflicting lock.
+// queryLock returns the first conflicting lock or, with the kind Busy, a conflicting lease.
 func (qr *querier) queryLock(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 	l := q.Lock
 	l.Session = q.Session
@@ -168,6 +196,9 @@ func (qr *querier) queryLock(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 	}
 	if found := qr.conflictingLocks(q.Ino, &l); len(found) > 0 {
 		a.Lock = found[0]
+	} else if leases := qr.leasesAgainst(q.Ino, &l); len(leases) > 0 {
+		a.Lock = leases[0]
+		return cfs.Busy
 	}
 	return cfs.KindOK
 }

@@ -106,7 +106,7 @@ func (m *Machine) Apply(kv KV, index uint64, stampNS int64, cmd *cfs.Command) (*
 		t.forgetFeatures()
 		reply.Results = nil
 	}
-	if sess != nil && reply.Kind != cfs.Absent {
+	if sess != nil && reply.Kind != cfs.Absent && !NeedsLockRecall(cmd, reply) {
 		t.settle(cmd, sess, reply)
 		if m.DropReplies {
 			t.del(schema.ReplyKey(cmd.Session, cmd.Seq))
@@ -273,6 +273,7 @@ var handlers = [256]func(t *tx, op *cfs.Op, res *cfs.Result) cfs.Kind{
 	cfs.OpSetOwnerQuota:  func(t *tx, op *cfs.Op, _ *cfs.Result) cfs.Kind { return t.owners.setQuota(op) },
 	cfs.OpCheckpoint:     (*tx).checkpoint,
 	cfs.OpReplay:         (*tx).replayStep,
+	cfs.OpAcquireFile:    (*tx).acquireFile,
 }
 
 func (t *tx) op(op *cfs.Op, res *cfs.Result) cfs.Kind {

@@ -125,6 +125,9 @@ func (mg *merger) mergeInto(n *schema.Inode) cfs.Kind {
 	if (s.Content != nil || s.Permissions != nil) && n.IsRegular() && mg.privileged(n) && !mg.permissions(n).Covers(n.Versions.Content) {
 		return cfs.Conflict
 	}
+	if s.Content != nil {
+		n.ContentGen = mg.Index
+	}
 	mg.touch(n)
 	for i := range s.Xattrs {
 		if k := mg.mergeXattr(n, &s.Xattrs[i], s.Force); k != cfs.KindOK {

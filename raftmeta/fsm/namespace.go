@@ -217,7 +217,7 @@ func (t *tx) link(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	case n.Nlink >= cfs.MaxLinks:
 		return cfs.TooManyLinks
 	}
-	if k := t.linkIn(n, dir); k != cfs.KindOK {
+	if k := t.linkIn(n, dir, op.Lease && t.features().delegates); k != cfs.KindOK {
 		return k
 	}
 	if n.Nlink == 0 {
@@ -227,7 +227,7 @@ func (t *tx) link(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	n.Nlink++
 	t.setEntry(dir, op.Name, n, op.Claim)
 	t.addLink(n, op.Dir, op.Name)
-	t.touch(n)
+	t.touchQueued(n, op.AtNS > 0 && t.features().delegates)
 	t.changedDir(dir, res)
 	res.Attr = n.Attr
 	return cfs.KindOK
@@ -264,7 +264,7 @@ func (t *tx) unlink(op *cfs.Op, res *cfs.Result) cfs.Kind {
 func (t *tx) dropLink(n *schema.Inode, op *cfs.Op) {
 	n.Nlink--
 	t.followLinks(n)
-	t.touch(n)
+	t.touchQueued(n, op.AtNS > 0 && t.features().delegates)
 	if n.Nlink > 0 {
 		return
 	}
@@ -465,13 +465,7 @@ func (t *tx) replace(op *cfs.Op, mv move) cfs.Kind {
 	t.replaceEntry(mv.to, op.NewName, mv.dst, mv.src, op.Claim)
 	t.moveLink(mv.src, op.Dir, op.Name, op.NewDir, op.NewName)
 	t.moved(mv.src, mv.from.Volume, mv.to)
-	if op.AtNS > 0 && t.Level() >= cfs.LevelCheckpoints {
-		// The client's commit of a later change to the file may have overtaken this queued rename.
-		mv.src.CtimeNS = max(mv.src.CtimeNS, t.Now)
-		t.putInode(mv.src)
-	} else {
-		t.touch(mv.src)
-	}
+	t.touchQueued(mv.src, op.AtNS > 0 && t.Level() >= cfs.LevelCheckpoints)
 	if d := mv.dst; d != nil {
 		if t.buryLink(d, op.NewDir, op.NewName); d.IsDir() {
 			mv.to.Nlink--

@@ -77,7 +77,7 @@ func (t *tx) fenced(op *cfs.Op) cfs.Kind {
 	if !ok {
 		return cfs.KindOK
 	}
-	if !t.has(i) || op.Kind == cfs.OpRename && !t.has(op.NewDir) {
+	if !t.has(i) || op.Kind == cfs.OpRename && !t.has(op.NewDir) || op.Kind == cfs.OpLink && t.features().delegates && !t.has(op.Ino) {
 		return cfs.NoLease
 	}
 	return cfs.KindOK
@@ -104,6 +104,33 @@ func (t *tx) acquire(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	res.Attr, res.Session = n.Attr, t.absences.rival(n)
 	if !op.Exclusive && t.features().replay {
 		res.Attr.Owner = 0 // Others may have ignored the session's lease during an absence.
+	}
+	return cfs.KindOK
+}
+
+// maxLeasedLinks bounds the links of a file whose lease can be acquired.
+const maxLeasedLinks = 32
+
+// acquireFile executes an OpAcquireFile. The holder of a directory may have queued a rename or an
+// unlink of the file, and its queue must never wait for another session's lease.
+func (t *tx) acquireFile(op *cfs.Op, res *cfs.Result) cfs.Kind {
+	n, ok := t.inode(op.Ino)
+	if !ok || !op.Exclusive || !n.IsRegular() || n.Nlink == 0 || n.Nlink > maxLeasedLinks || t.since != 0 || t.features().readOnly {
+		return cfs.KindOK
+	}
+	if _, open := t.Get(schema.SessionKey(n.Owner)); open && n.Owner != t.sess {
+		return cfs.KindOK
+	}
+	links := t.allLinks(n)
+	for _, l := range links {
+		if dir, ok := t.inode(l.Dir); !ok || dir.Owner != t.sess && t.owner(&dir.Attr) != 0 {
+			return cfs.KindOK
+		}
+	}
+	if len(links) == int(n.Nlink) { // An upgrade may not have recorded them yet.
+		res.DirWas, n.Owner = n.Gen, t.sess
+		t.putInode(n)
+		res.Attr = n.Attr
 	}
 	return cfs.KindOK
 }

@@ -63,6 +63,7 @@ func (vw *view) mayXattr(n *schema.Inode, name string, want uint32) cfs.Kind {
 // wrote removes what a change of a file's content invalidates: its digest and, if the caller is
 // unprivileged, its set-ID bits and capabilities.
 func (t *tx) wrote(n *schema.Inode) {
+	n.ContentGen = t.Index
 	t.dropDigest(n)
 	t.absences.noteChange(n, schema.Data)
 	t.versions.advanceContent(n)

@@ -56,9 +56,10 @@ func (t *tx) mayGrow(n *schema.Inode, op *cfs.Op) cfs.Kind {
 
 // linkIn checks that n may get a name in the volume of dir, and relabels it if necessary. A file
 // stays in the volumes that have a name of it. Its first name may be in any volume that has room.
-func (t *tx) linkIn(n, dir *schema.Inode) cfs.Kind {
+func (t *tx) linkIn(n, dir *schema.Inode, queued bool) cfs.Kind {
 	switch {
 	case t.sameVolume(n.Volume, dir.Volume):
+	case queued: // The directory has become a volume since the call returned.
 	case n.Nlink == 0:
 		if !t.fitsIn(n, dir.Volume) {
 			return cfs.QuotaExceeded

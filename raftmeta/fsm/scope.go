@@ -140,7 +140,7 @@ func (s *Scope) ConfineOp(op *cfs.Op, sess cfs.SessionID) cfs.Kind {
 		case mode == cfs.GrantNone && (n == nil || i != &op.Ino || !s.gives(op, n, sess)):
 			*i = NoIno
 		case mode != cfs.GrantReadOnly || i.IsSnapshot() || leavesUnchanged(op):
-		case op.Kind == cfs.OpAcquire || op.Kind == cfs.OpSetAttr && op.Mask == cfs.SetRelatime:
+		case op.Kind == cfs.OpAcquire || op.Kind == cfs.OpAcquireFile || op.Kind == cfs.OpSetAttr && op.Mask == cfs.SetRelatime:
 			*i = NoIno // These operations never fail.
 		default:
 			return cfs.ReadOnly
@@ -153,7 +153,7 @@ func (s *Scope) ConfineOp(op *cfs.Op, sess cfs.SessionID) cfs.Kind {
 func leavesUnchanged(op *cfs.Op) bool {
 	switch op.Kind {
 	case cfs.OpLock:
-		return op.Lock.Type != cfs.LockWrite
+		return op.Lock.Type != cfs.LockWrite || op.Flags&cfs.LockUnderLease != 0
 	case cfs.OpSetRangeHolder:
 		return !op.Hold
 	}
@@ -171,7 +171,8 @@ func (s *Scope) gives(op *cfs.Op, n *schema.Inode, sess cfs.SessionID) bool {
 	case cfs.OpSetRangeHolder:
 		return !op.Hold && s.vw.AnyKey(schema.RangeHolderKey(sess, n.Ino))
 	case cfs.OpLock:
-		return op.Lock.Type == cfs.LockNone && s.vw.AnyKey(binary.BigEndian.AppendUint64(schema.Key(schema.PrefixLockedBy, uint64(sess)), uint64(n.Ino)))
+		return (op.Lock.Type == cfs.LockNone || op.Flags&cfs.LockUnderLease != 0) &&
+			s.vw.AnyKey(binary.BigEndian.AppendUint64(schema.Key(schema.PrefixLockedBy, uint64(sess)), uint64(n.Ino)))
 	}
 	return false
 }

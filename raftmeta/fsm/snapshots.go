@@ -143,7 +143,7 @@ func (t *tx) checkWritable(op *cfs.Op) cfs.Kind {
 	case op.Kind == cfs.OpLink:
 		return cfs.CrossDevice
 	case op.Kind.Recalls(cfs.RecallsEntry): // Ino is only compared
-	case op.Kind == cfs.OpRelease || op.Kind == cfs.OpSurrender || op.Kind == cfs.OpAcquire || op.Mask == cfs.SetRelatime:
+	case op.Kind == cfs.OpRelease || op.Kind == cfs.OpSurrender || op.Kind == cfs.OpAcquire || op.Kind == cfs.OpAcquireFile || op.Mask == cfs.SetRelatime:
 	default:
 		return cfs.ReadOnly
 	}

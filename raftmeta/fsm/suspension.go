@@ -39,11 +39,16 @@ func (t *tx) replayStep(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	if _, open := t.Get(schema.SessionKey(op.Sess)); !open {
 		return cfs.NoSession
 	}
-	if cfs.ReplayStep(op.Flags) != cfs.ReplayRelease {
+	step := cfs.ReplayStep(op.Flags)
+	if step != cfs.ReplayRelease && (step != cfs.ReplayBreakLease || !t.features().delegates) {
 		return t.absences.apply(op)
 	}
-	if _, suspended := t.Get(schema.SuspensionKey(op.Sess)); suspended {
+	switch _, suspended := t.Get(schema.SuspensionKey(op.Sess)); {
+	case !suspended:
+	case step == cfs.ReplayRelease:
 		t.releaseHolds(op.Sess)
+	default:
+		t.locks.breakLease(op.Sess, op.Ino, op.Lock.Kind)
 	}
 	return cfs.KindOK
 }

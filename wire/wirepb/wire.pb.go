@@ -483,6 +483,7 @@ type Attr struct {
 	Owner         uint64                 `protobuf:"varint,15,opt,name=owner,proto3" json:"owner,omitempty"`
 	Volume        uint32                 `protobuf:"varint,16,opt,name=volume,proto3" json:"volume,omitempty"`
 	HasSnapshots  bool                   `protobuf:"varint,17,opt,name=has_snapshots,json=hasSnapshots,proto3" json:"has_snapshots,omitempty"`
+	ContentGen    uint64                 `protobuf:"varint,18,opt,name=content_gen,json=contentGen,proto3" json:"content_gen,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -634,6 +635,13 @@ func (x *Attr) GetHasSnapshots() bool {
 		return x.HasSnapshots
 	}
 	return false
+}
+
+func (x *Attr) GetContentGen() uint64 {
+	if x != nil {
+		return x.ContentGen
+	}
+	return 0
 }
 
 type Extent struct {
@@ -1430,6 +1438,7 @@ type Query struct {
 	Scan            *Scan                  `protobuf:"bytes,38,opt,name=scan,proto3" json:"scan,omitempty"`                             // marks a page of a background scan
 	Subscription    *Subscription          `protobuf:"bytes,39,opt,name=subscription,proto3" json:"subscription,omitempty"`
 	Queued          bool                   `protobuf:"varint,40,opt,name=queued,proto3" json:"queued,omitempty"`
+	Passive         bool                   `protobuf:"varint,41,opt,name=passive,proto3" json:"passive,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1740,6 +1749,13 @@ func (x *Query) GetSubscription() *Subscription {
 func (x *Query) GetQueued() bool {
 	if x != nil {
 		return x.Queued
+	}
+	return false
+}
+
+func (x *Query) GetPassive() bool {
+	if x != nil {
+		return x.Passive
 	}
 	return false
 }
@@ -2367,6 +2383,7 @@ type Answer struct {
 	PauseUs       uint64                 `protobuf:"varint,39,opt,name=pause_us,json=pauseUs,proto3" json:"pause_us,omitempty"`
 	Sweep         bool                   `protobuf:"varint,40,opt,name=sweep,proto3" json:"sweep,omitempty"`
 	Resumed       bool                   `protobuf:"varint,41,opt,name=resumed,proto3" json:"resumed,omitempty"`
+	Quiet         bool                   `protobuf:"varint,42,opt,name=quiet,proto3" json:"quiet,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2684,6 +2701,13 @@ func (x *Answer) GetSweep() bool {
 func (x *Answer) GetResumed() bool {
 	if x != nil {
 		return x.Resumed
+	}
+	return false
+}
+
+func (x *Answer) GetQuiet() bool {
+	if x != nil {
+		return x.Quiet
 	}
 	return false
 }
@@ -4079,7 +4103,8 @@ type Ack struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // of the recall
 	Kind          uint32                 `protobuf:"varint,2,opt,name=kind,proto3" json:"kind,omitempty"`
-	Attr          *Attr                  `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"` // of a report
+	Attr          *Attr                  `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"`        // of a report
+	Passive       bool                   `protobuf:"varint,4,opt,name=passive,proto3" json:"passive,omitempty"` // of a share: no handle has written, or was opened in order to write
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4133,6 +4158,13 @@ func (x *Ack) GetAttr() *Attr {
 		return x.Attr
 	}
 	return nil
+}
+
+func (x *Ack) GetPassive() bool {
+	if x != nil {
+		return x.Passive
+	}
+	return false
 }
 
 type WatchReply struct {
@@ -4196,8 +4228,9 @@ type Recall struct {
 	Name          []byte                 `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
 	Held          bool                   `protobuf:"varint,6,opt,name=held,proto3" json:"held,omitempty"`                               // an inode that may have been open: a hold was made for the session, to be released if it is not
 	Flush         bool                   `protobuf:"varint,7,opt,name=flush,proto3" json:"flush,omitempty"`                             // a share: do not answer until the dirty data is committed
-	Idle          bool                   `protobuf:"varint,8,opt,name=idle,proto3" json:"idle,omitempty"`                               // a report: return the exclusive lease instead, unless the inode is open
+	Idle          bool                   `protobuf:"varint,8,opt,name=idle,proto3" json:"idle,omitempty"`                               // a report: return the exclusive lease instead, unless the inode is open; attributes: only say whether it is
 	MapVersion    uint64                 `protobuf:"varint,9,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"` // a sync: the least version that the session must have when it answers
+	AttrsOnly     bool                   `protobuf:"varint,10,opt,name=attrs_only,json=attrsOnly,proto3" json:"attrs_only,omitempty"`   // attributes: the content stays, and the session may keep its lease on that
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4293,6 +4326,13 @@ func (x *Recall) GetMapVersion() uint64 {
 		return x.MapVersion
 	}
 	return 0
+}
+
+func (x *Recall) GetAttrsOnly() bool {
+	if x != nil {
+		return x.AttrsOnly
+	}
+	return false
 }
 
 // WaitLock waits until what is in the way of a lock has changed. A wait that would never
@@ -10876,7 +10916,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x12\n" +
 	"\x04text\x18\x03 \x01(\tR\x04text\x12\x16\n" +
 	"\x06leader\x18\x04 \x01(\tR\x06leader\"\a\n" +
-	"\x05Empty\"\x89\x03\n" +
+	"\x05Empty\"\xaa\x03\n" +
 	"\x04Attr\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x06R\x03ino\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
@@ -10895,7 +10935,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\bbtime_ns\x18\x0e \x01(\x10R\abtimeNs\x12\x14\n" +
 	"\x05owner\x18\x0f \x01(\x04R\x05owner\x12\x16\n" +
 	"\x06volume\x18\x10 \x01(\rR\x06volume\x12#\n" +
-	"\rhas_snapshots\x18\x11 \x01(\bR\fhasSnapshots\"\x8c\x02\n" +
+	"\rhas_snapshots\x18\x11 \x01(\bR\fhasSnapshots\x12\x1f\n" +
+	"\vcontent_gen\x18\x12 \x01(\x04R\n" +
+	"contentGen\"\x8c\x02\n" +
 	"\x06Extent\x12\x10\n" +
 	"\x03off\x18\x01 \x01(\x04R\x03off\x12\x10\n" +
 	"\x03len\x18\x02 \x01(\x04R\x03len\x12\x12\n" +
@@ -10975,7 +11017,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06failed\x18\x02 \x01(\rR\x06failed\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12/\n" +
 	"\aresults\x18\x04 \x03(\v2\x15.claudefs.wire.ResultR\aresults\x12\x16\n" +
-	"\x06leased\x18\x05 \x01(\bR\x06leased\"\xd9\b\n" +
+	"\x06leased\x18\x05 \x01(\bR\x06leased\"\xf3\b\n" +
 	"\x05Query\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x10\n" +
@@ -11023,7 +11065,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"sparse_map\x18% \x01(\bR\tsparseMap\x12'\n" +
 	"\x04scan\x18& \x01(\v2\x13.claudefs.wire.ScanR\x04scan\x12?\n" +
 	"\fsubscription\x18' \x01(\v2\x1b.claudefs.wire.SubscriptionR\fsubscription\x12\x16\n" +
-	"\x06queued\x18( \x01(\bR\x06queued\"D\n" +
+	"\x06queued\x18( \x01(\bR\x06queued\x12\x18\n" +
+	"\apassive\x18) \x01(\bR\apassive\"D\n" +
 	"\x04Scan\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\x04R\x04done\x12\x14\n" +
@@ -11069,7 +11112,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x03pos\x18\x01 \x01(\x04R\x03pos\x12\x0e\n" +
 	"\x02pg\x18\x02 \x01(\rR\x02pg\x12%\n" +
 	"\x0estripe_session\x18\x03 \x01(\x04R\rstripeSession\x12%\n" +
-	"\x0estripe_counter\x18\x04 \x01(\x04R\rstripeCounter\"\xa2\r\n" +
+	"\x0estripe_counter\x18\x04 \x01(\x04R\rstripeCounter\"\xb8\r\n" +
 	"\x06Answer\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12'\n" +
 	"\x04attr\x18\x02 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12%\n" +
@@ -11112,7 +11155,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\arelayed\x18& \x01(\bR\arelayed\x12\x19\n" +
 	"\bpause_us\x18' \x01(\x04R\apauseUs\x12\x14\n" +
 	"\x05sweep\x18( \x01(\bR\x05sweep\x12\x18\n" +
-	"\aresumed\x18) \x01(\bR\aresumed\"5\n" +
+	"\aresumed\x18) \x01(\bR\aresumed\x12\x14\n" +
+	"\x05quiet\x18* \x01(\bR\x05quiet\"5\n" +
 	"\x05Quota\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12\x16\n" +
 	"\x06inodes\x18\x02 \x01(\x04R\x06inodes\"\xe6\x01\n" +
@@ -11236,15 +11280,16 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05Watch\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12&\n" +
-	"\x04acks\x18\x03 \x03(\v2\x12.claudefs.wire.AckR\x04acks\"R\n" +
+	"\x04acks\x18\x03 \x03(\v2\x12.claudefs.wire.AckR\x04acks\"l\n" +
 	"\x03Ack\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12'\n" +
-	"\x04attr\x18\x03 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\"S\n" +
+	"\x04attr\x18\x03 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12\x18\n" +
+	"\apassive\x18\x04 \x01(\bR\apassive\"S\n" +
 	"\n" +
 	"WatchReply\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12/\n" +
-	"\arecalls\x18\x02 \x03(\v2\x15.claudefs.wire.RecallR\arecalls\"\xc3\x01\n" +
+	"\arecalls\x18\x02 \x03(\v2\x15.claudefs.wire.RecallR\arecalls\"\xe2\x01\n" +
 	"\x06Recall\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x10\n" +
@@ -11255,7 +11300,10 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05flush\x18\a \x01(\bR\x05flush\x12\x12\n" +
 	"\x04idle\x18\b \x01(\bR\x04idle\x12\x1f\n" +
 	"\vmap_version\x18\t \x01(\x04R\n" +
-	"mapVersion\"_\n" +
+	"mapVersion\x12\x1d\n" +
+	"\n" +
+	"attrs_only\x18\n" +
+	" \x01(\bR\tattrsOnly\"_\n" +
 	"\bWaitLock\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12'\n" +

@@ -77,7 +77,7 @@ const (
 	extVersions
 	extEntries
 	extChanges
-	extFlags = extChanges<<1 - 1
+	extContent
 )
 
 // InodeKey returns the key of an inode.
@@ -141,7 +141,7 @@ func (e *Encoder) extension(n *Inode) {
 	versioned := n.Versions != cfs.Versions{}
 	e.u8(FlagIf(n.IsVolumeRoot, extVolumeRoot) | FlagIf(n.IsShared, extShared) | FlagIf(n.HasSnapshots, extSnapshots) |
 		FlagIf(n.Link.Dir != 0, extLink) | FlagIf(versioned, extVersions) |
-		FlagIf(n.Entries.By != 0, extEntries) | FlagIf(n.Changes != nil, extChanges))
+		FlagIf(n.Entries.By != 0, extEntries) | FlagIf(n.Changes != nil, extChanges) | FlagIf(n.ContentGen != 0, extContent))
 	e.u32(uint32(n.Volume))
 	e.u64(n.Born)
 	if n.Link.Dir != 0 {
@@ -163,6 +163,9 @@ func (e *Encoder) extension(n *Inode) {
 			e.lastChange(c)
 		}
 		e.uvarint(uint64(n.Changes.Absentee))
+	}
+	if n.ContentGen != 0 {
+		e.uvarint(n.ContentGen)
 	}
 }
 
@@ -211,7 +214,10 @@ func (d *decoder) extension(n *Inode) {
 		}
 		n.Changes.Absentee = cfs.SessionID(d.uvarint())
 	}
-	d.bad = d.bad || flags > extFlags
+	if flags&extContent != 0 {
+		n.ContentGen = d.uvarint()
+		d.bad = d.bad || n.ContentGen == 0
+	}
 }
 
 func (e *Encoder) attr(a *cfs.Attr) {

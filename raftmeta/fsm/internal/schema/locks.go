@@ -93,8 +93,12 @@ func DecodeLock(k, v []byte) (i cfs.Ino, l cfs.Lock, ok bool) {
 	val, ok := decodeLockValue(v)
 	i, l = LockOfKey(k)
 	l.Type, l.End, l.PID = val.Type, val.End, val.PID
-	return i, l, ok && l.Start <= l.End && l.Kind >= cfs.LockPosix && l.Kind <= cfs.LockFlock
+	return i, l, ok && l.Start <= l.End && l.Kind >= cfs.LockPosix && l.Kind <= LeaseKind(cfs.LockFlock)
 }
+
+// LeaseKind returns the kind under which the lock leases of a kind are stored. A lease is the row
+// of a lock of the whole file, with owner 0.
+func LeaseKind(kind cfs.LockKind) cfs.LockKind { return kind + cfs.LockFlock }
 
 // SameOwner reports whether two locks have the same owner in the same session.
 func SameOwner(a, b *cfs.Lock) bool { return a.Session == b.Session && a.Owner == b.Owner }

@@ -68,12 +68,18 @@ const (
 	attrAbsent = iota
 	attrPlain
 	attrWithVolume
+	attrWithContent
 )
 
 func (e *Encoder) resultAttr(a *cfs.Attr) {
 	switch {
 	case a.Ino == 0:
 		e.u8(attrAbsent)
+	case a.ContentGen != 0: // Only a file has one, and only a directory has snapshots.
+		e.u8(attrWithContent)
+		e.attr(a)
+		e.u32(uint32(a.Volume))
+		e.uvarint(a.ContentGen)
 	case a.Volume == 0 && !a.HasSnapshots:
 		e.u8(attrPlain)
 		e.attr(a)
@@ -93,8 +99,11 @@ func (d *decoder) resultAttr() (a cfs.Attr) {
 	if a = d.attr(); form == attrWithVolume {
 		a.Volume, a.HasSnapshots = cfs.VolumeID(d.u32()), d.bool()
 		d.bad = d.bad || a.Volume == 0 && !a.HasSnapshots
+	} else if form == attrWithContent {
+		a.Volume, a.ContentGen = cfs.VolumeID(d.u32()), d.uvarint()
+		d.bad = d.bad || a.ContentGen == 0
 	}
-	d.bad = d.bad || a.Ino == 0 || form > attrWithVolume
+	d.bad = d.bad || a.Ino == 0 || form > attrWithContent
 	return a
 }
 

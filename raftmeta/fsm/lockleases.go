@@ -1,0 +1,118 @@
+package fsm
+
+import (
+	"slices"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+)
+
+// Lock leases (see cfs.LockKeep) are rows of the lock table, and end with their session or inode as
+// locks do. They use at most half of its limits, so that they never cause cfs.TooManyLocks.
+
+// NeedsLockRecall reports whether a command was refused because of another session's lock lease.
+func NeedsLockRecall(c *cfs.Command, r *cfs.Reply) bool {
+	return r.Kind == cfs.Busy && int(r.Failed) < len(c.Ops) && c.Ops[r.Failed].Kind == cfs.OpLock
+}
+
+// LockLeasesAgainst returns the other sessions' leases that conflict with l.
+func LockLeasesAgainst(r Reader, i cfs.Ino, l cfs.Lock) ([]cfs.Lock, error) {
+	t := inspect(r)
+	if normalizeLock(&l) != cfs.KindOK {
+		return nil, nil
+	}
+	leases := t.leasesAgainst(i, &l)
+	return leases, t.Err()
+}
+
+func leaseRow(id cfs.SessionID, kind cfs.LockKind, typ cfs.LockType) *cfs.Lock {
+	return &cfs.Lock{Kind: schema.LeaseKind(kind), Type: typ, Session: id, End: cfs.MaxLockEnd}
+}
+
+// leaseOf returns the type of a session's lease.
+func (vw *view) leaseOf(id cfs.SessionID, i cfs.Ino, kind cfs.LockKind) cfs.LockType {
+	key := schema.LockKey(i, leaseRow(id, kind, cfs.LockNone))
+	val, ok := vw.Get(key)
+	if !ok {
+		return cfs.LockNone
+	}
+	_, l, ok := schema.DecodeLock(key, val)
+	if !ok {
+		vw.Corrupt(key)
+	}
+	return l.Type
+}
+
+// leasesFor returns the leases of l's kind on a file, as locks of l's owner.
+func (vw *view) leasesFor(i cfs.Ino, l *cfs.Lock) []cfs.Lock {
+	if !vw.features().delegates {
+		return nil
+	}
+	leases := vw.liveLocks(i, schema.LeaseKind(l.Kind))
+	for k := range leases {
+		leases[k].Kind, leases[k].Owner = l.Kind, l.Owner
+	}
+	return leases
+}
+
+// leasesAgainst returns the other sessions' leases that conflict with l.
+func (vw *view) leasesAgainst(i cfs.Ino, l *cfs.Lock) []cfs.Lock {
+	if l.Type == cfs.LockNone {
+		return nil
+	}
+	return slices.DeleteFunc(vw.leasesFor(i, &cfs.Lock{Kind: l.Kind}), func(o cfs.Lock) bool { return o.Session == l.Session || !conflicts(&o, l) })
+}
+
+// beginLease replaces the session's locks by a lease, and reports whether it could.
+func (lt *lockTable) beginLease(i cfs.Ino, kind cfs.LockKind) bool {
+	lease, others := leaseRow(lt.sess, kind, cfs.LockNone), lt.leasesFor(i, &cfs.Lock{Kind: kind})
+	var own []cfs.Lock
+	for _, l := range lt.liveLocks(i, kind) {
+		if l.Session == lt.sess {
+			own, lease.Type = append(own, l), max(lease.Type, l.Type)
+		} else {
+			others = append(others, l)
+		}
+	}
+	full := len(own) > cfs.MaxLeasedLocks || len(others) >= MaxInodeLocks/2 || lt.Counter(schema.Locks) >= MaxLocks/2
+	if len(own) == 0 || full || lt.since != 0 || slices.ContainsFunc(others, func(o cfs.Lock) bool { return conflicts(&o, lease) }) {
+		return false
+	}
+	for k := range own {
+		lt.remove(i, &own[k])
+	}
+	lt.insert(i, lease)
+	lt.AddCounter(schema.Locks, uint64(1-len(own)))
+	return true
+}
+
+// setUnderLease stores a lock that the client has granted under a lease of the given type. The
+// program already relies on it, so only the limit of a lease applies.
+func (lt *lockTable) setUnderLease(i cfs.Ino, l cfs.Lock, lease cfs.LockType) cfs.Kind {
+	if lease == cfs.LockNone {
+		return cfs.KindOK
+	}
+	own := slices.DeleteFunc(lt.liveLocks(i, l.Kind), func(o cfs.Lock) bool { return o.Session != lt.sess })
+	if l.Type > lease || len(own) >= cfs.MaxLeasedLocks {
+		return cfs.Invalid
+	}
+	return lt.set(i, l, own, nil, false)
+}
+
+// endLease deletes a session's lease, and reports whether there was one.
+func (lt *lockTable) endLease(id cfs.SessionID, i cfs.Ino, kind cfs.LockKind) bool {
+	if lt.leaseOf(id, i, kind) == cfs.LockNone {
+		return false
+	}
+	lt.remove(i, leaseRow(id, kind, cfs.LockNone))
+	lt.AddCounter(schema.Locks, ^uint64(0))
+	return true
+}
+
+// breakLease ends the lease of an absent session. Its client is not admitted if it has locks under
+// that lease.
+func (lt *lockTable) breakLease(id cfs.SessionID, i cfs.Ino, kind cfs.LockKind) {
+	if since := lt.absence(id).Since; since != 0 && normalizeLock(&cfs.Lock{Kind: kind}) == cfs.KindOK && lt.endLease(id, i, kind) {
+		lt.Put(schema.TouchedKey(id, since, cfs.LockClaimID(i, kind)), []byte{schema.RecordVersion})
+	}
+}
