@@ -131,7 +131,7 @@ func (f *found) change(a *cfs.Attr, loses bool) cfs.Ino {
 		return 0
 	}
 	f.see(a)
-	f.keys = append(f.keys, lease.Key{Kind: lease.Attr, Ino: a.Ino})
+	f.keys = append(f.keys, lease.Key{Kind: lease.Attr, Ino: a.Ino, AttrsOnly: !a.IsDir()})
 	if !loses || a.IsDir() {
 		return 0
 	}

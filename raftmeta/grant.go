@@ -48,6 +48,7 @@ func (l *leases) namespace(ctx context.Context, q *cfs.Query) (a *cfs.Answer, er
 	if s.opens() {
 		l.mu.Lock()
 		s.a.Shared = s.wait.Shared || l.over() || l.t.Shared(q.Session, q.Ino)
+		s.a.Quiet = s.a.Shared && !s.wait.Shared && !l.over() && l.t.Quiet(q.Session, q.Ino)
 		l.mu.Unlock()
 	}
 	if err == nil && s.a.Leased && l.settled.Load() {
@@ -109,7 +110,9 @@ func (s *asked) register(ctx context.Context) (opened bool, err error) {
 	for again := s.opens(); again; {
 		l.mu.Lock()
 		added, more := l.t.Opening(&s.wait, q.Session, q.Ino, q.Write, l.now())
-		opened, again = opened || added, more
+		if opened, again = opened || added, more; q.Passive {
+			l.t.SetPassive(q.Session, q.Ino, true)
+		}
 		l.mu.Unlock()
 		if err := l.wait(ctx, q.Session, &s.wait, func() bool { return !s.wait.Waiting() }); err != nil {
 			return opened, err

@@ -65,6 +65,8 @@ type leaderState struct {
 	replays  replayKeeper
 	losses   lossLog
 
+	lockLeases lockLeases
+
 	inlineFull atomic.Bool  // clients must not write inline data
 	syncs      atomic.Int32 // calls of syncSessions that are waiting
 }

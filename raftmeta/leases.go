@@ -249,7 +249,7 @@ type change struct {
 	l     *leases
 	cmd   *cfs.Command
 	some  [4]lease.Key // room for keys
-	takes bool         // it acquires a directory
+	takes bool         // it acquires an exclusive lease
 	// opened are the files that it has open for writing until it ends; see openReplaced.
 	opened []cfs.Ino
 }
@@ -268,7 +268,7 @@ func (l *leases) begin(ctx context.Context, c *cfs.Command, body []byte) (*chang
 	}
 	ch := &change{l: l, cmd: c}
 	keys, look := changeKeys(ch.some[:0], c)
-	if len(keys) == 0 && !slices.ContainsFunc(c.Ops, returnsRanges) || planted.Is(planted.LeaseIgnored) {
+	if len(keys) == 0 && !slices.ContainsFunc(c.Ops, returnsRanges) && !acquiresFiles(c) || planted.Is(planted.LeaseIgnored) {
 		return nil, body, nil
 	}
 	if err := ch.openReplaced(ctx); err != nil {
@@ -284,14 +284,18 @@ func (l *leases) begin(ctx context.Context, c *cfs.Command, body []byte) (*chang
 	l.t.Begin(&ch.Change, c.Session, look, keys, l.now())
 	ch.claimRangesLocked()
 	l.mu.Unlock()
-	if err := ch.clear(ctx, look); err != nil {
+	err := ch.clear(ctx, look)
+	if err == nil && acquiresFiles(c) {
+		err = ch.acquireFiles(ctx)
+	}
+	if err != nil {
 		ch.end(nil, 0)
 		return nil, nil, err
 	}
 	if len(ch.Holds) == 0 && !ch.takes {
 		return ch, body, nil
 	}
-	body, err := proto.Marshal(wire.CommandToPB(c))
+	body, err = proto.Marshal(wire.CommandToPB(c))
 	if err == nil && len(body) > maxEntryBytes {
 		err = cfs.Errorf("command", cfs.TooBig, "%d bytes, including the sessions that have its files open, exceed the limit of %d", len(body), maxEntryBytes)
 	}
@@ -454,7 +458,7 @@ func (ch *change) endLocked(reply *cfs.Reply, index uint64) {
 				}
 			case op.Kind == cfs.OpDeleteSnapshot:
 				l.t.ForgetSnapshot(reply.Results[i].Attr.Ino.SnapshotSlot(), l.now())
-			case op.Kind == cfs.OpAcquire && op.Exclusive:
+			case op.Kind == cfs.OpAcquire && op.Exclusive, op.Kind == cfs.OpAcquireFile && reply.Results[i].Attr.Ino != 0:
 				l.acquired++
 				l.learnLocked([]owned{{ino: op.Ino, owner: reply.Results[i].Attr.Owner}})
 			}
@@ -502,8 +506,8 @@ func changeKeys(keys []lease.Key, c *cfs.Command) (all []lease.Key, look bool) {
 		if op.Kind.Recalls(cfs.RecallsNewEntry) {
 			name(op.NewDir, op.NewName)
 		}
-		if op.Kind.Recalls(cfs.RecallsAttr) {
-			keys = append(keys, lease.Key{Kind: lease.Attr, Ino: op.Ino})
+		if op.Kind.Recalls(cfs.RecallsAttr) && op.Kind != cfs.OpAcquireFile { // See acquireFiles.
+			keys = append(keys, lease.Key{Kind: lease.Attr, Ino: op.Ino, AttrsOnly: keepsContent(op)})
 		}
 		if op.Kind.Recalls(cfs.RecallsSnapshots) {
 			name(op.Ino, cfs.SnapshotsDirName)
@@ -512,6 +516,17 @@ func changeKeys(keys []lease.Key, c *cfs.Command) (all []lease.Key, look bool) {
 		look = look || op.Kind.Recalls(cfs.RecallsTargets)
 	}
 	return keys, look
+}
+
+// keepsContent reports whether an operation leaves the bytes and the size of op.Ino as they are.
+func keepsContent(op *cfs.Op) bool {
+	switch op.Kind {
+	case cfs.OpSetAttr:
+		return op.Mask&cfs.SetSize == 0
+	case cfs.OpLink, cfs.OpSetXattr, cfs.OpRemoveXattr, cfs.OpSwap, cfs.OpRelease, cfs.OpSurrender:
+		return true
+	}
+	return false
 }
 
 // namesOwned reports that a command changes names only under exclusive leases, which the machine makes sure of.

@@ -147,6 +147,13 @@ func (w *lockWaits) changed(inodes []cfs.Ino, all bool) {
 	}
 }
 
+// any reports whether a request waits for a lock of an inode.
+func (w *lockWaits) any(i cfs.Ino) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return len(w.inodes[i]) > 0
+}
+
 // of are the waits of an owner of fcntl locks.
 func (w *lockWaits) of(o lockOwner) []*lockWait {
 	w.mu.Lock()
@@ -280,7 +287,9 @@ func (ls *leaderState) registerLockWait(ctx context.Context, e *lockWait) (regis
 	}
 	var verdict error
 	err = ls.host.View(func(r fsm.Reader) error {
-		verdict = ls.waits.judge(r, e)
+		if verdict = ls.waits.judge(r, e); verdict == nil {
+			verdict = ls.lockLeases.judge(r, e.ino, e.lock)
+		}
 		return nil
 	})
 	err = cmp.Or(err, verdict)

@@ -90,7 +90,8 @@ func (f *recallFixture) cacheable() map[lease.Key]string {
 				rows[lease.Key{Kind: lease.Name, Ino: dir, Name: string(k[9:])}] = string(v)
 				rows[lease.Key{Kind: lease.List, Ino: dir}] += string(k) + string(v)
 			case 'E', 'I', 'L', 'X':
-				rows[lease.Key{Kind: lease.Attr, Ino: cfs.Ino(binary.BigEndian.Uint64(k[1:]))}] += string(k) + string(v)
+				ino := cfs.Ino(binary.BigEndian.Uint64(k[1:]))
+				rows[lease.Key{Kind: lease.Attr, Ino: ino, AttrsOnly: k[0] != 'E'}] += string(k) + string(v)
 			}
 			return true, nil
 		})
@@ -118,6 +119,7 @@ func (f *recallFixture) sample(kind cfs.OpKind) cfs.Op {
 		cfs.OpGrantInos:      {Dir: f.dir, Index: 1},
 		cfs.OpSetRangeHolder: {Ino: f.file, Hold: true},
 		cfs.OpAcquire:        {Ino: f.dir, Exclusive: true},
+		cfs.OpAcquireFile:    {Ino: f.file, Exclusive: true},
 		cfs.OpReplicate:      {Value: repl.Encode(&repl.Control{Pairing: 1, Start: true})},
 		cfs.OpStage:          {Ino: 99, Value: repl.Encode(&repl.Stage{To: 1}), Extents: inlineExtent},
 		cfs.OpMerge: {
@@ -155,6 +157,10 @@ func TestOperationsRecallWhatTheyChange(t *testing.T) {
 				recalled = append(recalled, found.keys...)
 			}
 
+			if acquiresFiles(cmd) { // See lease.Table.ReachFile.
+				recalled = append(recalled, lease.Key{Kind: lease.Attr, Ino: f.file, AttrsOnly: true})
+			}
+
 			before := f.cacheable()
 			f.apply(cmd.Ops[0])
 			after := f.cacheable()
@@ -168,7 +174,11 @@ func TestOperationsRecallWhatTheyChange(t *testing.T) {
 				if after[key] == row {
 					continue
 				}
-				if changed = true; !slices.Contains(recalled, key) {
+				// Swapped extents hold the same bytes, and nobody has a deleted file open.
+				key.AttrsOnly = key.AttrsOnly || kind == cfs.OpSwap || key.Kind == lease.Attr && after[key] == ""
+				whole := key
+				whole.AttrsOnly = false
+				if changed = true; !slices.Contains(recalled, key) && !slices.Contains(recalled, whole) {
 					t.Errorf("changes %+v but recalls only %+v", key, recalled)
 				}
 			}

@@ -92,8 +92,8 @@ func checkCommand(c *cfs.Command, from *wire.Peer) error {
 		if c.Ops[i].Kind.OfLeader() {
 			return cfs.Errorf("command", cfs.BadRequest, "only the leader may propose operation %d", c.Ops[i].Kind)
 		}
-		if c.Ops[i].Kind == cfs.OpAcquire && c.Ops[i].Exclusive {
-			return cfs.Errorf("command", cfs.BadRequest, "operation %d claims exclusive use of directory %d, which only the leader may set", i, c.Ops[i].Ino)
+		if k := c.Ops[i].Kind; (k == cfs.OpAcquire || k == cfs.OpAcquireFile) && c.Ops[i].Exclusive {
+			return cfs.Errorf("command", cfs.BadRequest, "operation %d claims exclusive use of inode %d, which only the leader may set", i, c.Ops[i].Ino)
 		}
 		if len(c.Ops[i].Holds) > 0 {
 			return cfs.Errorf("command", cfs.BadRequest, "operation %d holds inodes for other sessions", i)
@@ -196,21 +196,24 @@ func (n *Node) command(ctx context.Context, c *cfs.Command, body []byte) (*cfs.R
 	if ls == nil {
 		return nil, n.notLeader("command")
 	}
-	if len(c.Ops) == 1 && c.Ops[0].Kind == cfs.OpLock && !c.Ops[0].Exclusive { // A reclaim needs the old session.
-		if err := ls.sessions.breakLocks(ctx, c.Session, c.Ops[0].Ino, c.Ops[0].Lock); err != nil {
-			return nil, err
-		}
+	if slices.ContainsFunc(c.Ops, requestsLock) {
+		return ls.lockLeases.command(ctx, c, n.encodeAndPropose(ctx, ls, arrived))
 	}
 	if !updatesOnlyAtimes(c) {
 		return n.recallAndPropose(ctx, ls, c, body, arrived)
 	}
-	return ls.updateAtimes(ctx, c, func(due *cfs.Command) (*cfs.Reply, error) {
-		body, err := proto.Marshal(wire.CommandToPB(due))
+	return ls.updateAtimes(ctx, c, n.encodeAndPropose(ctx, ls, arrived))
+}
+
+// encodeAndPropose returns recallAndPropose for a command that the leader has changed.
+func (n *Node) encodeAndPropose(ctx context.Context, ls *leaderState, arrived time.Time) func(*cfs.Command) (*cfs.Reply, error) {
+	return func(c *cfs.Command) (*cfs.Reply, error) {
+		body, err := proto.Marshal(wire.CommandToPB(c))
 		if err != nil {
 			return nil, cfs.E("command", cfs.BadRequest, err)
 		}
-		return n.recallAndPropose(ctx, ls, due, body, arrived)
-	})
+		return n.recallAndPropose(ctx, ls, c, body, arrived)
+	}
 }
 
 // recallAndPropose recalls the leases that c affects, and then proposes it.

@@ -57,7 +57,11 @@ func (l *leases) watch(ctx context.Context, m *wirepb.Watch) (*wirepb.WatchReply
 	defer l.mu.Unlock()
 	for _, a := range m.Acks {
 		attr := wire.AttrFromPB(a.Attr)
-		l.t.Ack(id, a.Id, lease.Answer(a.Kind), &attr)
+		answer := lease.Answer(a.Kind)
+		if answer == lease.Writes && a.Passive {
+			answer = lease.Passive
+		}
+		l.t.Ack(id, a.Id, answer, &attr)
 	}
 	defer l.t.Unnotify(id, wake)
 	end := l.now() + watchTime
@@ -89,7 +93,7 @@ func (l *leases) watch(ctx context.Context, m *wirepb.Watch) (*wirepb.WatchReply
 func watchReply(epoch uint64, due []lease.Recall) *wirepb.WatchReply {
 	out := &wirepb.WatchReply{Epoch: epoch}
 	for _, r := range due {
-		p := &wirepb.Recall{Id: r.ID, Kind: uint32(r.Key.Kind), Held: r.Held, Flush: r.Key.Flush, Idle: r.Key.Idle}
+		p := &wirepb.Recall{Id: r.ID, Kind: uint32(r.Key.Kind), Held: r.Held, Flush: r.Key.Flush, Idle: r.Key.Idle, AttrsOnly: r.Key.AttrsOnly}
 		switch r.Key.Kind {
 		case lease.Name:
 			p.Dir, p.Name = uint64(r.Key.Ino), []byte(r.Key.Name)
@@ -117,6 +121,7 @@ func (ls *leaderState) measureLeases(context.Context) error {
 	}
 	m.recalls.WithLabelValues(lease.Sync.String()).Add(float64(now.Syncs - was.Syncs))
 	m.recalls.WithLabelValues(lease.Range.String()).Add(float64(now.Ranges - was.Ranges))
+	m.recalls.WithLabelValues(lease.Locks.String()).Add(float64(now.Locks - was.Locks))
 	m.lapses.Add(float64(now.Lapses - was.Lapses))
 	m.refused.Add(float64(now.Refused - was.Refused))
 	return nil

@@ -70,7 +70,7 @@ func (k *replayKeeper) beat(ctx context.Context, m *wirepb.Heartbeat) (absence u
 	case r.Done:
 		op.Flags, op.Index = uint32(cfs.ReplayEnd), absence
 	default:
-		op.Flags, op.Index, fence = uint32(cfs.ReplayAdmit), r.Heard, "another client has broken its claim on a name"
+		op.Flags, op.Index, fence = uint32(cfs.ReplayAdmit), r.Heard, "another client has broken its claim on a name or a lock"
 		for _, c := range r.Claims {
 			op.Value = binary.LittleEndian.AppendUint64(op.Value, c)
 		}

@@ -240,21 +240,33 @@ func (k *sessionKeeper) holdsScarceSpace(id cfs.SessionID, low bool) (scarce boo
 	return scarce && err == nil // The store reports its own damage.
 }
 
-// breakLocks ends the suspended sessions whose locks conflict with one that a session asks for.
+// breakLocks ends the suspended sessions whose locks conflict with one that a session asks for. An
+// absent session loses only its lock lease, which its client may not be using.
 func (k *sessionKeeper) breakLocks(ctx context.Context, id cfs.SessionID, i cfs.Ino, wanted cfs.Lock) error {
 	if !k.anySuspended.Load() || wanted.Type == cfs.LockNone {
 		return nil
 	}
 	reasons := map[cfs.SessionID]string{}
 	wanted.Session = id
+	var breaks []cfs.Op
 	err := k.log.View(func(v fsm.Reader) error {
 		conflicts, _, err := fsm.LocksAgainst(v, i, wanted)
+		leases, leasesErr := fsm.LockLeasesAgainst(v, i, wanted)
+		for _, l := range leases {
+			if !k.update(l.Session, func(s *liveness) bool { return s.suspended && s.absence != 0 }) {
+				conflicts = append(conflicts, l)
+			} else if len(breaks) < fsm.MaxOps {
+				breaks = append(breaks, cfs.Op{Kind: cfs.OpReplay, Flags: uint32(cfs.ReplayBreakLease), Sess: l.Session, Ino: i, Lock: cfs.Lock{Kind: l.Kind}})
+			}
+		}
 		for _, l := range conflicts {
 			reasons[l.Session] = "another client needs its lock"
 		}
-		return err
+		return cmp.Or(err, leasesErr)
 	})
-	delete(reasons, id)
+	if delete(reasons, id); err == nil && len(breaks) > 0 {
+		_, err = k.log.Propose(ctx, breaks...)
+	}
 	return cmp.Or(err, k.end(ctx, reasons))
 }
 

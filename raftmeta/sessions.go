@@ -29,6 +29,7 @@ func (ls *leaderState) loadSessions(r fsm.Reader, open []fsm.Session) error {
 	ls.leases.isBackground = ls.sessions.isRestriper
 	ls.sessions = sessionKeeper{log: ls.host, cfg: ls.cfg, leases: ls.leases, ledger: ls.ledger}
 	ls.replays = replayKeeper{log: ls.host, logger: ls.cfg.Logger, sessions: &ls.sessions.sessionTable, leases: ls.leases}
+	ls.lockLeases = lockLeases{log: ls.host, leases: ls.leases, sessions: &ls.sessions, waits: ls.waits, contested: map[cfs.Ino]int{}}
 	err := ls.sessions.load(r, open)
 	return cmp.Or(err, ls.replays.load(r, writers...))
 }

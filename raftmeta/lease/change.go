@@ -24,6 +24,8 @@ type Change struct {
 	follows []*Change // of those, who acquire a directory
 	later   []*Change // who follow this one
 	some    [6]*entry // room for keys
+	// rewrites has the keys that were added without AttrsOnly, if invariants are checked.
+	rewrites []*entry
 }
 
 // Ordered reports that every earlier command which decides what is behind the names has ended.
@@ -106,8 +108,15 @@ func (c *Change) unfollow() {
 }
 
 func (t *Table) add(c *Change, k Key, now time.Duration) {
-	e := t.entry(k)
+	e := t.entry(Key{Kind: k.Kind, Ino: k.Ino, Name: k.Name})
+	if k.Kind == Attr && !k.AttrsOnly {
+		t.noteRewrite(c, e)
+	}
 	if e.mark == c {
+		if !e.markedAll && !k.AttrsOnly {
+			e.markedAll = true
+			t.recallLeases(c, e, k, now)
+		}
 		return
 	}
 	if e.taker != nil && e.taker.session != c.session {
@@ -124,9 +133,19 @@ func (t *Table) add(c *Change, k Key, now time.Duration) {
 		}
 		e.queue = append(e.queue, c)
 	}
+	c.pend(e)
+	if e.markedAll = !k.AttrsOnly; k.Kind == Open {
+		t.askOpeners(c, e, now)
+	} else {
+		t.recallLeases(c, e, k, now)
+	}
+}
+
+// pend counts the change among the pending ones of a key.
+func (c *Change) pend(e *entry) {
 	e.mark = c
 	c.keys = append(c.keys, e)
-	if c.changesOnlyTimes(k) {
+	if c.changesOnlyTimes(e.key) {
 		e.timesOnly++
 	}
 	if e.pending++; e.pending == 1 {
@@ -134,15 +153,10 @@ func (t *Table) add(c *Change, k Key, now time.Duration) {
 	} else if e.changer != c.session {
 		e.changer = 0
 	}
-	if k.Kind == Open {
-		t.askOpeners(c, e, now)
-	} else {
-		t.recallLeases(c, e, now)
-	}
 }
 
-// recallLeases recalls the other sessions' leases of a key that c changes.
-func (t *Table) recallLeases(c *Change, e *entry, now time.Duration) {
+// recallLeases recalls the other sessions' leases of the entry e, which c changes as k says.
+func (t *Table) recallLeases(c *Change, e *entry, k Key, now time.Duration) {
 	if len(e.holders) == 0 {
 		return
 	}
@@ -150,10 +164,10 @@ func (t *Table) recallLeases(c *Change, e *entry, now time.Duration) {
 		t.seq++
 		s.leases[e].seq = t.seq
 	}
-	if skipped, ok := t.joinGroup(&c.Wait, c.session, e.key); ok {
+	if skipped, ok := t.joinGroup(&c.Wait, c.session, k); ok {
 		for _, s := range skipped {
 			if h := s.leases[e]; h != nil {
-				t.recallLease(c, h, now)
+				t.recallLease(c, h, k, now)
 			}
 		}
 		return
@@ -162,7 +176,7 @@ func (t *Table) recallLeases(c *Change, e *entry, now time.Duration) {
 	many := len(e.holders) > t.fanOut
 	for i := 0; i < len(e.holders); {
 		h := e.holders[i]
-		if awaited := t.recallLease(c, h, now); h.gone {
+		if awaited := t.recallLease(c, h, k, now); h.gone {
 			continue // Another holder has taken its place.
 		} else if many && !awaited {
 			skipped = append(skipped, h.s)
@@ -170,20 +184,21 @@ func (t *Table) recallLeases(c *Change, e *entry, now time.Duration) {
 		i++
 	}
 	if many {
-		t.formGroup(&c.Wait, c.session, e.key, skipped)
+		t.formGroup(&c.Wait, c.session, k, skipped)
 	}
 }
 
 // recallLease recalls one lease for c, or ends it if it has expired. It reports whether c waits.
-func (t *Table) recallLease(c *Change, h *hold, now time.Duration) (awaited bool) {
+func (t *Table) recallLease(c *Change, h *hold, k Key, now time.Duration) (awaited bool) {
 	switch {
-	case h.s.id == c.session:
+	case h.s.id == c.session, h.contentOnly && k.AttrsOnly:
 	case h.s.expired(now):
 		t.lapse(h.s)
 	case c.changesOnlyTimes(h.e.key) && now < h.lazyUntil:
 		t.recallLazily(h, now)
 	default:
-		t.recall(h.s, h.e.key, &c.Wait, now)
+		k.AttrsOnly = k.AttrsOnly && h.told // Withdraw could end it unknown to the session.
+		t.recall(h.s, k, &c.Wait, now)
 		return true
 	}
 	return false
@@ -239,7 +254,7 @@ func (t *Table) End(c *Change) {
 			t.retire(e)
 		}
 	}
-	c.keys = nil
+	c.keys, c.rewrites = nil, nil
 	t.audit()
 }
 
@@ -294,6 +309,7 @@ func (t *Table) Register(g *Grant, id cfs.SessionID, epoch uint64, now time.Dura
 		if made {
 			h = t.addHold(s, e)
 		}
+		t.restoreAttrs(h)
 		g.holds = append(g.holds, granted{h, t.seq, made})
 	}
 	return true
@@ -434,6 +450,7 @@ func (t *Table) tell(s *session, e *entry) {
 	if h == nil {
 		h = t.addHold(s, e)
 	}
+	t.restoreAttrs(h)
 	h.told = true
 }
 

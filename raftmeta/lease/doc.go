@@ -38,6 +38,9 @@
 // recalls that it causes. Requests that wait for the same many recalls do so as a group (group.go),
 // and the table remembers which sessions know that an inode is shared (openers.go).
 //
+// The lease of a file's content can outlast that of its attributes (content.go). Exclusive leases
+// of existing files are acquired in batches (files.go).
+//
 // Range leases on the bytes of a shared file are in [Ranges].
 //
 // # Order
@@ -62,7 +65,8 @@
 // Builds with package invariants enabled check 1 and 2 at each decision, and the others
 // periodically. Lazy recalls (lazytimes.go) are exempt from 1 and 2.
 //
-//  1. When a change may be proposed, no other session has a lease on its Attr, Name or List keys.
+//  1. When a change may be proposed, no other session has a lease on its Attr, Name or List keys,
+//     except on content that it leaves as it is.
 //  2. No such lease is granted while another session changes the key, and no lease at all to a
 //     session that has not adopted its epoch.
 //  3. Each lease belongs to an open session, and is listed under both its key and that session.

@@ -34,7 +34,8 @@ func exclusiveToChange(k Kind) bool { return k == Attr || k == Name || k == List
 func (c *Change) checkRecalled() {
 	for _, e := range c.keys {
 		for _, h := range e.holders {
-			invariants.Check(h.s.id == c.session || c.changesOnlyTimes(e.key) && h.lazyUntil != 0 || !exclusiveToChange(e.key.Kind),
+			keeps := h.contentOnly && !slices.Contains(c.rewrites, e)
+			invariants.Check(h.s.id == c.session || keeps || c.changesOnlyTimes(e.key) && h.lazyUntil != 0 || !exclusiveToChange(e.key.Kind),
 				"lease table: (1) session %d changes %v, which is leased to session %d", c.session, e.key, h.s.id)
 		}
 	}
@@ -61,13 +62,20 @@ func (t *Table) verifyKeys() error {
 		if e.pending < len(e.queue) || e.pending == 0 && (len(e.openers) > 0 || e.taker != nil) {
 			return fmt.Errorf("(4) %v has waiters that its %d changes do not explain", k, e.pending)
 		}
+		active := 0
 		for i, h := range e.holders {
+			if h.active {
+				active++
+			}
 			if h.at != i || h.e != e || h.gone || t.sessions[h.s.id] != h.s || h.s.of(k.Kind)[e] != h {
 				return fmt.Errorf("(3) %v and session %d disagree about a lease", k, h.s.id)
 			}
 			if k.Kind == Open && h.class != classOf(h.writes, h.aware) || i < e.start(h.class) || i >= e.start(h.class+1) {
 				return fmt.Errorf("(3) session %d is in the wrong class of %v", h.s.id, k)
 			}
+		}
+		if active != e.active {
+			return fmt.Errorf("(3) %v has %d active holders, but the count is %d", k, active, e.active)
 		}
 		if k.Kind != Open {
 			leases += len(e.holders)

@@ -89,6 +89,7 @@ func (t *Table) setOpen(h *hold, writes bool, a awareness) {
 		h.e.alone = nil
 	}
 	h.writes, h.aware = writes, a
+	h.setActive(h.active && writes)
 	h.moveTo(c)
 }
 

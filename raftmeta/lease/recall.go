@@ -32,7 +32,7 @@ type Recall struct {
 
 // lapses reports that silence ends it.
 func (r *Recall) lapses() bool {
-	return r.Key.Kind != Report && r.Key.Kind != Exclusive && r.Key.Kind != Range && !r.Key.Flush
+	return r.Key.Kind != Report && r.Key.Kind != Exclusive && r.Key.Kind != Range && r.Key.Kind != Locks && !r.Key.Flush
 }
 
 // Held is a session that keeps an inode open which loses its last name.
@@ -122,6 +122,8 @@ func (t *Table) recall(s *session, k Key, w *Wait, now time.Duration) *Recall {
 			t.Stats.Syncs++
 		case Range:
 			t.Stats.Ranges++
+		case Locks:
+			t.Stats.Locks++
 		default:
 			t.Stats.Recalls[k.Kind]++
 		}
@@ -305,6 +307,21 @@ func (t *Table) RecallIdle(w *Wait, owner cfs.SessionID, i cfs.Ino, now time.Dur
 	}
 }
 
+// RecallLocks makes w wait until a session has been asked for its lock leases on a file. It returns
+// false instead if the session is silent.
+func (t *Table) RecallLocks(w *Wait, holder cfs.SessionID, i cfs.Ino, now time.Duration) bool {
+	if s := t.sessions[holder]; s != nil && !s.expired(now) {
+		t.recall(s, Key{Kind: Locks, Ino: i}, w, now)
+	}
+	return !t.Silent(holder, now)
+}
+
+// Silent reports whether a session is open, and its read leases have expired.
+func (t *Table) Silent(id cfs.SessionID, now time.Duration) bool {
+	s := t.sessions[id]
+	return s != nil && s.expired(now)
+}
+
 // Answer is how a recall is answered. The numbers are those of wire.AckKind.
 type Answer uint8
 
@@ -315,6 +332,9 @@ const (
 	Reported
 	Writes // the inode stays open, and the session may write to it
 	Synced
+	Closed
+	// Passive is Writes from a session that is passive. On the wire it is a flag.
+	Passive Answer = 0xff
 )
 
 // Ack takes a session's answer to a recall. One that does not fit, or is of a recall that has
@@ -333,6 +353,10 @@ func (t *Table) Ack(id cfs.SessionID, recall uint64, a Answer, attr *cfs.Attr) {
 		}
 	case r.Key.Kind == Range:
 		t.Ranges.Return(id, r.Key.Ino)
+	case r.Key.Kind == Attr && r.Key.Idle:
+		t.probed(r, a)
+	case r.Key.AttrsOnly && (a == Dropped || a == StaysOpen):
+		t.attrsDropped(r, a == StaysOpen)
 	case a == Dropped:
 		if h := r.s.of(r.Key.Kind)[t.keys[r.Key]]; h != nil && (r.Key.Kind != Open || h.seq <= r.seq) {
 			t.drop(h)

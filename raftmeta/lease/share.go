@@ -239,6 +239,10 @@ func (t *Table) isShared(id cfs.SessionID, e *entry) bool {
 // That says nothing about its later opens. An answer of 0 is silence.
 func (t *Table) shared(r *Recall, a Answer) {
 	delete(r.s.sharing, r.Key.Ino)
+	passive := a == Passive
+	if passive {
+		a = Writes
+	}
 	h := r.s.opens[t.keys[Key{Kind: Open, Ino: r.Key.Ino}]]
 	current := h != nil && h.seq <= r.seq
 	for _, w := range r.waits {
@@ -259,6 +263,7 @@ func (t *Table) shared(r *Recall, a Answer) {
 	writes, aware := h.writes, h.aware
 	if current {
 		writes = a == Writes
+		h.setActive(!passive)
 	}
 	if h.unawareSeq <= r.seq {
 		aware = max(aware, notified)

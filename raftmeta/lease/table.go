@@ -24,12 +24,13 @@ const (
 	Share
 	Sync  // asks a session to commit all that it has buffered
 	Range // ends its range leases on a file; see Ranges
+	Locks // asks it to return its lock leases on a file, which are part of the state
 
 	kindEnd
 )
 
 // kindNames are the kinds as metrics and transcripts say them.
-var kindNames = [kindEnd]string{"", "attr", "name", "list", "open", "report", "exclusive", "names", "share", "sync", "range"}
+var kindNames = [kindEnd]string{"", "attr", "name", "list", "open", "report", "exclusive", "names", "share", "sync", "range", "locks"}
 
 // String is the kind's name.
 func (k Kind) String() string { return kindNames[k] }
@@ -41,8 +42,11 @@ type Key struct {
 	Kind Kind
 	// Flush marks a Sync, or a Share between two writers. It ends only with an answer or with the session.
 	Flush bool
-	// Idle marks a Report that asks for the exclusive lease itself, unless the inode is open.
+	// Idle marks a Report that asks for the exclusive lease itself, unless the inode is open. With
+	// Attr, it only asks whether the inode is open.
 	Idle bool
+	// AttrsOnly marks the change or the recall of an Attr that leaves the content as it is.
+	AttrsOnly bool
 }
 
 // Config is a table's bounds and times.
@@ -61,6 +65,7 @@ type Stats struct {
 	Recalls [Share + 1]uint64 // by kind
 	Syncs   uint64            // recalls of kind Sync
 	Ranges  uint64            // and of kind Range
+	Locks   uint64            // and of kind Locks
 	Lapses  uint64
 	Refused uint64 // grants
 }
@@ -136,7 +141,9 @@ type entry struct {
 	queue     []*Change          // of a Name: in order of arrival
 	openers   []*Wait            // of an Open: queries that wait for the changes to end
 	mark      *Change            // the last that was added
-	taker     *Change            // of an Attr: it acquires the directory
+	markedAll bool               // it was added without AttrsOnly
+	active    int                // of an Open: the holders that are active
+	taker     *Change            // of an Attr: it acquires the inode
 	alone     *hold              // of an Open: the writer that was told that it is alone
 	classEnds [awareReader]int32 // in holders
 }
@@ -149,9 +156,12 @@ type hold struct {
 	seq  uint64 // what was read before it does not count
 	gone bool
 	told bool // the session may know of it
+	// contentOnly marks an Attr of which the session has kept only the content; see content.go.
+	contentOnly bool
 
 	// Of an Open; see setOpen.
 	writes     bool
+	active     bool // it writes, or has opened the file in order to
 	aware      awareness
 	class      class
 	unawareSeq uint64 // the answers to earlier recalls do not raise aware
@@ -406,7 +416,7 @@ func (t *Table) addHold(s *session, e *entry) *hold {
 			checkGrant(s, e)
 		}
 		t.leases++
-		t.closeGroup(e.key)
+		t.closeLeaseGroups(e.key)
 		s.countSnapshotLease(e.key.Ino, 1)
 	}
 	return h
@@ -417,6 +427,7 @@ func (t *Table) drop(h *hold) {
 		return
 	}
 	e := h.e
+	h.setActive(false)
 	if h.moveTo(awareReader); e.alone == h {
 		e.alone = nil
 	}
@@ -442,6 +453,7 @@ func (t *Table) addOpen(s *session, i cfs.Ino, writes bool, a awareness) (h *hol
 		t.seq++
 		h.seq = t.seq
 		t.setOpen(h, h.writes || writes, h.aware)
+		h.setActive(h.active || writes)
 		return h, false
 	}
 	if t.opensFull(s) {
@@ -452,6 +464,7 @@ func (t *Table) addOpen(s *session, i cfs.Ino, writes bool, a awareness) (h *hol
 	h = t.addHold(s, t.entry(k))
 	h.unawareSeq = t.seq
 	t.setOpen(h, writes, a)
+	h.setActive(writes)
 	return h, true
 }
 

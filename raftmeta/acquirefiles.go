@@ -1,0 +1,38 @@
+package raftmeta
+
+import (
+	"context"
+	"slices"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// acquiresFiles reports whether a command asks for the exclusive leases of files, and does nothing
+// else. In any other command those operations have no effect.
+func acquiresFiles(c *cfs.Command) bool {
+	return len(c.Ops) > 0 && !slices.ContainsFunc(c.Ops, func(op cfs.Op) bool { return op.Kind != cfs.OpAcquireFile })
+}
+
+// acquireFiles marks the operations as Exclusive whose files no other session uses. It waits only
+// for the recalls of read leases.
+func (ch *change) acquireFiles(ctx context.Context) error {
+	l, ops := ch.l, ch.cmd.Ops
+	var reached []*cfs.Op
+	l.mu.Lock()
+	for i := range ops {
+		if l.t.ReachFile(&ch.Change, ops[i].Ino, l.now()) {
+			reached = append(reached, &ops[i])
+		}
+	}
+	l.mu.Unlock()
+	if err := l.wait(ctx, ch.cmd.Session, &ch.Wait, ch.Leave); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, op := range reached {
+		op.Exclusive = l.t.TakeFile(&ch.Change, op.Ino, l.now())
+		ch.takes = ch.takes || op.Exclusive
+	}
+	return nil
+}
