@@ -60,7 +60,7 @@ func (n *inode) dirtyBlocksLocked(a *cfs.Attr) uint64 {
 // dirty data.
 func (n *inode) resetAllocationLocked() {
 	switch x := &n.extents; {
-	case n.attr.Blocks == 0:
+	case n.attr.Blocks == 0 || n.dirty.emptied:
 		n.allocation = allocation{known: true}
 	case x.covers(0) && x.hi == math.MaxUint64:
 		n.allocation = allocation{known: true}
@@ -96,8 +96,10 @@ func (n *inode) loadAllocation(ctx context.Context) {
 		return
 	}
 	n.mu.Lock()
-	n.allocation = allocation{}
-	empty := n.attr.Blocks == 0
+	if len(n.dirty.chunks) == 0 {
+		n.allocation = allocation{}
+	}
+	empty := n.attr.Blocks == 0 || n.dirty.emptied
 	n.mu.Unlock()
 	if empty {
 		return

@@ -24,6 +24,7 @@ type commit struct {
 	n            *inode
 	chunks       []*chunk
 	hasAttrs     bool // it includes dirtyData.sent
+	empties      bool // it starts with the truncation of dirtyData.emptied
 	leased       bool
 	returnsLease bool
 	baseGen      uint64            // of the attributes that it was built from
@@ -47,8 +48,11 @@ func (n *inode) nextCommitLocked() *commit {
 	w := &commit{n: n, chunks: d.takeChunks(n.c.maps.Current().StripeBytes()), baseGen: n.attr.Gen}
 	w.Session, w.Inodes, w.Value = n.c.sessions.Current(), []cfs.Ino{n.ino}, w
 	size := n.attr.Size
+	if w.empties = d.emptied && (len(w.chunks) > 0 || d.pendingDue && d.startsAfter(0, d.pendingSeq)); w.empties {
+		size, w.Ops = 0, []cfs.Op{{Kind: cfs.OpSetAttr, Ino: n.ino, Mask: cfs.SetSize, AtNS: d.pending.attr.CtimeNS}}
+	}
 	if len(w.chunks) > 0 {
-		w.Session, w.Ops = w.chunks[0].sess, []cfs.Op{n.writeOpLocked(w.chunks)}
+		w.Session, w.Ops = w.chunks[0].sess, append(w.Ops, n.writeOpLocked(w.chunks))
 		for _, k := range w.chunks {
 			size = max(size, k.end())
 		}
@@ -224,7 +228,7 @@ func (w *commit) examine(err error) ([]cfs.Result, error) {
 	case cfs.NoLease:
 		n.checkDeleted(c.ctx)
 	case cfs.TooBig:
-		if len(w.chunks) == 0 {
+		if len(w.chunks) == 0 || w.empties {
 			break
 		}
 		send := func(ops ...cfs.Op) ([]cfs.Result, error) {
@@ -269,7 +273,12 @@ func (n *inode) doneLocked(w *commit, err error) {
 	}
 	d := &n.dirty
 	n.chunksDoneLocked(w.chunks, err)
-	switch {
+	d.emptied = d.emptied && (!w.empties || err != nil)
+	switch k := cfs.KindOf(err); {
+	case w.empties && err != nil && k != cfs.InlineFull && k != cfs.StaleEpoch && k != cfs.Conflict:
+		d.finishAttrs() // The old content stays, and later data must not mix with it.
+		d.dropPending()
+		n.removeChunksLocked(anyChunk, err)
 	case !w.hasAttrs:
 	case err != nil && len(w.chunks) > 0 && n.state.Lease().Session == w.Session.ID && !losesLease(err):
 		d.requeueAttrs()
@@ -282,6 +291,9 @@ func (n *inode) doneLocked(w *commit, err error) {
 	if losesLease(err) && w.leased && d.pending.mask != 0 { // It can never be committed.
 		d.dropPending()
 		n.loseLocked(err)
+	}
+	if w.returnsLease && err == nil {
+		n.advanceContentLocked()
 	}
 	if losesLease(err) || w.returnsLease && (err == nil || len(w.Ops) == 1) {
 		n.releaseLeaseLocked(w.Session.ID)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/commitqueue"
 )
 
@@ -63,6 +64,19 @@ func (f *File) CopyRange(ctx context.Context, dst *File, srcOff, dstOff, n uint6
 		err = nil // what stopped it meets the next copy
 	}
 	return done, err
+}
+
+// maxCopyByValue is the size up to which writing a file's bytes costs less than a commit.
+const maxCopyByValue = 64 << 10
+
+// CopiesByValue reports whether reading the file and writing dst is cheaper than CopyRange: the file
+// is small, and the writes would share a commit with other files.
+func (f *File) CopiesByValue(ctx context.Context, dst *File) bool {
+	if !f.c.cfg.WriteBehind || f.n == dst.n || !dst.n.has(coherence.BufferClose) || f.unreportedError() != nil {
+		return false
+	}
+	a, err := f.Attr(ctx)
+	return err == nil && a.Size <= maxCopyByValue
 }
 
 // copyRange copies in as many commands as it takes.

@@ -18,6 +18,9 @@ type dirtyData struct {
 	mtimeNS   int64    // the same, unless the mtime was set since
 	fullEnd   uint64   // of the last full chunk, where a sequential writer continues
 	truncated bool     // since the last close
+	// emptied is set from a deferred truncation to size 0 until its commit. The committed content is
+	// void meanwhile, and the next commit starts by removing it.
+	emptied bool
 
 	// Deferred attribute changes, and those in a commit.
 	pending, sent attrDelta
@@ -59,6 +62,9 @@ func (d *dirtyData) isEmpty() bool { return len(d.chunks) == 0 && !d.hasAttrs() 
 
 // size returns the size of a file with the given committed size.
 func (d *dirtyData) size(committed uint64, withTentative bool) uint64 {
+	if d.emptied {
+		committed = 0
+	}
 	size := max(committed, d.sent.size(), d.pending.size())
 	for _, k := range d.chunks {
 		if withTentative || !k.tentative {
@@ -70,6 +76,9 @@ func (d *dirtyData) size(committed uint64, withTentative bool) uint64 {
 
 // apply makes the changes to a, except for its block count.
 func (d *dirtyData) apply(a *cfs.Attr) {
+	if d.emptied {
+		a.Size, a.Blocks = 0, 0
+	}
 	d.sent.apply(a)
 	d.pending.apply(a)
 	if a.Size = d.size(a.Size, false); len(d.chunks) > 0 {
@@ -177,7 +186,7 @@ func (d *dirtyData) finishAttrs() {
 
 // dropPending discards the attribute changes that have not been sent.
 func (d *dirtyData) dropPending() {
-	if d.pending = (attrDelta{}); d.sent.mask == 0 {
+	if d.pending, d.emptied = (attrDelta{}), false; d.sent.mask == 0 {
 		d.changesDone = d.changes
 	}
 }

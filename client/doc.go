@@ -65,11 +65,12 @@
 // items bypass the cache until a later command has fenced it.
 //
 // The client gets an exclusive lease on each inode that it creates, and on an uncontended directory
-// that it changes. Changes to such an inode stay in memory until a recall, fsync, 50 ms after
+// that it changes, and on existing files if it changes many (fileleases.go).
+// Changes to such an inode stay in memory until a recall, fsync, 50 ms after
 // close, 5 s, or memory pressure. The lease of a closed file is returned after 5 s without use. No
 // create, link, rename or unlink is committed before earlier closed data.
 //
-// With [Config.WriteBehind], creates, removals, renames and attribute changes in an exclusively
+// With [Config.WriteBehind], creates, links, removals, renames and attribute changes in an exclusively
 // leased directory are applied in memory and committed in order by a queue. Any other command or
 // query that names a queued inode waits for the queue, and so does the return of the lease, so
 // every client sees the changes as complete. If they are lost, the inode's handles and
@@ -120,9 +121,10 @@
 //
 // Only the holder of writeBehind.mu may lock several inodes, a directory before its entries.
 //
-// inode.order serializes appends, truncation and allocation with the inode's writes. Two more locks
-// are held across requests, and are taken with no other held: Dir.mu, and budget.refilling, which
-// lets one writer fetch the free space of a volume. Packages session and locks have one each.
+// inode.order serializes appends, truncation and allocation with the inode's writes. Three more locks
+// are held across requests, and are taken with no other held: Dir.mu, fileLeases.serial, and
+// budget.refilling, which lets one writer fetch the free space of a volume. Packages session and
+// locks have one each.
 //
 // # Deadlock freedom
 //

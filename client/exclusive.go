@@ -50,6 +50,9 @@ func (e *exclusiveLeases) adopt(s *session.Session, r *cfs.Result, parent cfs.In
 	defer n.mu.Unlock()
 	n.observeLocked(*a)
 	lease := e.describe(s, a.IsDir(), parent)
+	if lease.Content = n.attr.ContentVersion(); n.gone && n.acquiring { // It was unlinked meanwhile.
+		return
+	}
 	if r.Session != 0 {
 		lease.RivalUntil = time.Now().Add(cfs.ContestTime)
 	}
@@ -81,7 +84,9 @@ func (n *inode) releaseLeaseLocked(s cfs.SessionID) {
 	if n.returning = (leaseReturn{}); was == coherence.Returning {
 		n.c.exclusive.returning.Add(-1)
 	}
-	n.noXattrs.Store(false)
+	n.xattrs.Store(nil)
+	n.speculative.Store(false)
+	n.queued.defaultACL = nil
 	n.dropExtentsLocked()
 	n.c.exclusive.held.Add(-1)
 	if n.c.cache.NoteLeaseReturned(n.ino); isDir {
@@ -253,8 +258,6 @@ func (e *exclusiveLeases) newInode(i cfs.Ino, l coherence.Lease) *inode {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.state.Grant(l, time.Now())
-	n.queued.noDefaultACL = l.Dir
-	n.noXattrs.Store(true)
 	n.extents = extentCache{version: n.extents.version, valid: true, hi: math.MaxUint64}
 	e.countHeld()
 	return n

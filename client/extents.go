@@ -98,7 +98,7 @@ func (n *inode) loadExtents(ctx context.Context, off uint64, open bool, next ...
 	if open {
 		n.registered.Store(true)
 		n.mu.Lock()
-		n.state.Opened(a.Shared, asked.If(write), time.Now())
+		n.state.Opened(a.Shared, a.Quiet, asked.If(write), time.Now())
 		n.mu.Unlock()
 		if off == 0 && !a.More && !a.Shared {
 			n.c.cache.PutOpen(n.ino, metacache.Open{Gen: a.Attr.Gen, Grant: g})
@@ -110,7 +110,9 @@ func (n *inode) loadExtents(ctx context.Context, off uint64, open bool, next ...
 // askExtents asks the leader for the attributes of an inode and its extents from off on; open says that it is open here, and write
 // that it may be written to. What it tells of those that will be next is kept.
 func (c *Client) askExtents(ctx context.Context, i cfs.Ino, off uint64, open, write bool, next ...cfs.Ino) (*cfs.Answer, metacache.Grant, error) {
-	a, g, err := c.askLeased(ctx, &cfs.Query{Kind: cfs.QueryExtents, Ino: i, Off: off, End: math.MaxUint64, Open: open, Write: write, Ahead: next})
+	a, g, err := c.askLeased(ctx, &cfs.Query{
+		Kind: cfs.QueryExtents, Ino: i, Off: off, End: math.MaxUint64, Open: open, Write: write, Passive: write && c.inodes.isPassive(i), Ahead: next,
+	})
 	if errors.Is(err, cfs.Stale) {
 		c.cache.EvictAttr(i)
 	}

@@ -36,6 +36,7 @@ func (c *Client) handle(n *inode, flags int) *File {
 	f := &File{c: c, n: n, flags: flags, opened: time.Now(), before: n.errs.count, synced: n.errs.sample()}
 	if f.writes() {
 		n.writers++
+		n.active = n.active || !opensPassively(flags)
 	}
 	return f
 }
@@ -44,6 +45,9 @@ func (c *Client) handle(n *inode, flags int) *File {
 func (c *Client) Open(ctx context.Context, i cfs.Ino, flags int) (*File, error) {
 	if (i.IsSnapshot() || c.readOnly() && !isDeferred(ctx)) && (flags&unix.O_ACCMODE != unix.O_RDONLY || flags&unix.O_TRUNC != 0) {
 		return nil, cfs.E("open", cfs.ReadOnly, nil)
+	}
+	if flags&unix.O_ACCMODE != unix.O_RDONLY && !opensPassively(flags) && !isDeferred(ctx) {
+		c.fileLeases.want(ctx, i)
 	}
 	// Known as open before the leader is asked: what this client commits while the
 	// answer is on its way makes the answer old.
@@ -93,7 +97,7 @@ func (n *inode) opened(ctx context.Context, next []cfs.Ino) error {
 // that Create returned: the cluster need not be asked. Where this client does not own it, the leader
 // is told that it is open.
 func (c *Client) OpenNew(a cfs.Attr, flags int) *File {
-	f := c.handle(c.open(a.Ino), flags)
+	f := c.handle(c.open(a.Ino), flags|unix.O_CREAT)
 	f.n.observe(a)
 	f.n.setUnsynced(a.Size == 0)
 	if !f.n.holdsLease() {
@@ -255,6 +259,7 @@ func (f *File) end() {
 	if f.writes() {
 		f.n.mu.Lock()
 		f.n.writers--
+		f.n.active = f.n.active && f.n.writers > 0
 		f.n.mu.Unlock()
 	}
 	f.c.release(f.n)

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/commitqueue"
 )
 
 // maxHoldsTold bounds what one command tells: the cluster takes no more operations at once.
@@ -25,8 +26,32 @@ type hold struct {
 	over func() // called when the cluster knows, or will not be told
 }
 
-// giveUpHold lets an inode without a name go, soon.
+// giveUpHold releases an inode without a name. If its creation or removal is still queued, as for a
+// temporary file, the release joins that command.
 func (c *Client) giveUpHold(i cfs.Ino, over func()) {
+	if c.queue.Affects(i) {
+		e := &commitqueue.Entry{
+			Session: c.sessions.Current(), AnyUser: true, Ops: []cfs.Op{{Kind: cfs.OpRelease, Ino: i}}, Inodes: []cfs.Ino{i}, Victim: i, Value: hold{i, over},
+		}
+		if c.queue.Push(e, func() bool { return true }) {
+			return
+		}
+	}
+	c.sendRelease(i, over)
+}
+
+// released handles the outcome of a queued release.
+func (c *Client) released(h hold, err error) {
+	if err != nil {
+		c.sendRelease(h.ino, h.over)
+		return
+	}
+	c.cache.EvictAttr(h.ino)
+	h.over()
+}
+
+// sendRelease releases an inode in the background, together with others.
+func (c *Client) sendRelease(i cfs.Ino, over func()) {
 	h := &c.holds
 	h.mu.Lock()
 	defer h.mu.Unlock()

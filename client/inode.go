@@ -27,9 +27,11 @@ type inode struct {
 	registered atomic.Bool
 	// reallocated is set if an operation other than a write may have changed the allocation.
 	reallocated atomic.Bool
-	// noXattrs is set from a write-behind create until an extended attribute is set or the
+	// xattrs is set from a write-behind create until an extended attribute is changed or the
 	// exclusive lease ends.
-	noXattrs atomic.Bool
+	xattrs atomic.Pointer[inheritedACLs]
+	// speculative is set while the file has an exclusive lease that no call has needed yet.
+	speculative atomic.Bool
 
 	// order is held shared by a write, and alone by an append and by an operation that needs all
 	// earlier writes committed.
@@ -41,6 +43,8 @@ type inode struct {
 	attr       cfs.Attr // the newest that the cluster has reported
 	state      coherence.Machine
 	writers    int  // handles that may write
+	active     bool // one of them has written, or was opened in order to
+	acquiring  bool // a command asks for its exclusive lease
 	gone       bool // this client has removed its last name
 	dirty      dirtyData
 	errs       writeErrors
@@ -154,7 +158,7 @@ func (n *inode) isPinned() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	ranges, _ := n.state.RangeHolder()
-	return n.state.State().HasLease() || ranges != 0 || n.queued.ops > 0 || n.isDirtyLocked()
+	return n.state.State().HasLease() || n.acquiring || ranges != 0 || n.queued.ops > 0 || n.isDirtyLocked()
 }
 
 // rightsLocked returns what the client may cache and buffer of the inode now.
@@ -165,8 +169,13 @@ func (n *inode) rightsLocked() coherence.Rights {
 		Session: s, SessionValid: st.Session == s && now < st.ExclusiveUntil, HeartbeatsLate: st.IsLate(now),
 		OutcomeUnknown: c.cache.OutcomeUnknown(n.ino), Strict: c.cfg.Strict,
 		RangeLeases: m.Settings.BufferSharedWrites && !c.cfg.NoExclusiveLeases,
-		ReadOnly:    m.Settings.ReadOnly || n.grantRefusesLocked(),
-		Syncing:     c.syncing.isSet(), CannotStore: c.stripes.CannotStore(), MetadataFull: c.sessions.MetadataFull.Load(),
+		LockLeases:  m.Level >= cfs.LevelDelegations && !c.cfg.NoExclusiveLeases,
+		Active:      n.isActiveLocked(), NoData: n.attr.Blocks == 0,
+		ReadOnly: m.Settings.ReadOnly || n.grantRefusesLocked(),
+		Syncing:  c.syncing.isSet(), CannotStore: c.stripes.CannotStore(), MetadataFull: c.sessions.MetadataFull.Load(),
+	}
+	if now < st.ReadUntil {
+		cond.Epoch = st.Epoch
 	}
 	if g := n.state.AloneUnder(); n.state.State() == coherence.Alone {
 		cond.StillAlone = g.LeaseGen == st.LeaseGen && now < st.ReadUntil && !c.cache.RecalledSince(n.ino, g)
@@ -194,7 +203,7 @@ func (t *inodeTable) has(i cfs.Ino, r coherence.Rights) bool {
 func (n *inode) actLocked(a coherence.Action) coherence.Action {
 	if a.Has(coherence.Surrender) {
 		n.returning.after = n.dirty.seq
-		n.noXattrs.Store(false)
+		n.xattrs.Store(nil)
 		n.c.exclusive.returning.Add(1)
 	}
 	if a.Has(coherence.ReturnRanges) {

@@ -118,17 +118,6 @@ func (v *localView) listedAttr(dir cfs.Ino, p *metacache.Page, e *cfs.Dirent) *c
 	return &a
 }
 
-// hasNoXattrs reports whether an inode is known to have no extended attributes: a listing has shown
-// that, or this client has created the inode without any and still has its exclusive lease.
-func (v *localView) hasNoXattrs(i cfs.Ino) bool {
-	a, ok := v.attr(i)
-	if !ok {
-		return false
-	}
-	n := v.inodes.find(i)
-	return n != nil && n.noXattrs.Load() || v.cache.HasNoXattrs(&a)
-}
-
 // uncached returns those inodes whose open state or, if rows is set, whose extents are not cached.
 func (v *localView) uncached(inos []cfs.Ino, rows bool) []cfs.Ino {
 	leaseGen := v.leases.State().LeaseGen

@@ -6,11 +6,25 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/locks"
+	"github.com/claudefs/claudefs/client/internal/session"
 )
 
 func newLockTable(c *Client, saved []locks.Saved) *locks.Table {
 	return locks.New(c.ctx, locks.Config{
-		Session: c.sessions.Current, Submit: c.submit, Query: c.ask, Wait: c.sessions.WaitLock, Lost: c.locksLost, Go: c.wg.Go, Logger: c.log,
+		Submit: func(ctx context.Context, s *session.Session, ops ...cfs.Op) ([]cfs.Result, error) {
+			res, _, err := c.doIn(ctx, s, cfs.Cred{}, ops)
+			return res, err
+		},
+		Grantable: func(i cfs.Ino) cfs.LockType {
+			switch {
+			case c.inodes.has(i, coherence.GrantWriteLocks):
+				return cfs.LockWrite
+			case c.inodes.has(i, coherence.GrantReadLocks):
+				return cfs.LockRead
+			}
+			return cfs.LockNone
+		},
+		Session: c.sessions.Current, Query: c.ask, Wait: c.sessions.WaitLock, Lost: c.locksLost, Go: c.wg.Go, Logger: c.log,
 		Flush: func(ctx context.Context, i cfs.Ino) error {
 			if n := c.inodes.find(i); n != nil {
 				return n.flush(ctx)
@@ -29,7 +43,8 @@ func newLockTable(c *Client, saved []locks.Saved) *locks.Table {
 //
 // If the owner's locks were lost with the session, one call returns cfs.NoSession (EIO).
 //
-// Locks in a snapshot are always granted, because they have no change to exclude.
+// While no other client wants them, the locks of an open file are granted under a lease, without a
+// request. Locks in a snapshot are always granted, because they have no change to exclude.
 func (c *Client) SetLock(ctx context.Context, i cfs.Ino, l cfs.Lock, wait bool) error {
 	if c.inodes.has(i, coherence.LocalLocks) {
 		return nil

@@ -29,6 +29,7 @@ func (c *Client) Lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr
 		}
 		if ok {
 			c.statAhead.hit(dir)
+			c.fileLeases.noteLookup(dir, name, &a)
 			return a, nil
 		}
 	}
@@ -37,6 +38,7 @@ func (c *Client) Lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr
 		if !c.prefetchNumbered(ctx, dir, name, found) && found {
 			c.prefetchAttrs(ctx, dir, name, a.Ino)
 		}
+		c.fileLeases.noteLookup(dir, name, &a)
 	}
 	return a, err
 }
@@ -108,6 +110,9 @@ func (c *Client) SetAttr(ctx context.Context, cred cfs.Cred, i cfs.Ino, mask cfs
 	op := cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: mask, Attr: a}
 	if mask&(cfs.SetAtime|cfs.SetAtimeNow) != 0 {
 		c.local.accesses.forget(i)
+	}
+	if !cred.Enforce {
+		c.fileLeases.want(ctx, i)
 	}
 	n := c.inodes.find(i)
 	if mask&cfs.SetSize != 0 && (n == nil || !n.leaseOutstanding() && !n.isOpen()) {
@@ -218,52 +223,6 @@ func (c *Client) commitCreate(ctx context.Context, cred cfs.Cred, op cfs.Op) (cf
 		}
 	}
 	return a, err
-}
-
-// Link adds a name to an inode. The first name of one that Tmpfile made ends the
-// session's hold of it.
-func (c *Client) Link(ctx context.Context, cred cfs.Cred, i, dir cfs.Ino, name string) (cfs.Attr, error) {
-	n := c.inodes.find(i)
-	retained := n != nil && c.retain(n) // so that the last close of one without a name comes after
-	if retained {
-		defer func() { c.release(n) }()
-	}
-	nameless := retained && n.orphan.Load()
-	// Buffered attributes are older than the link, and a first link publishes the data.
-	if n != nil && (n.hasPendingAttrs() || nameless) {
-		if err := n.flush(ctx); err != nil {
-			return cfs.Attr{}, err
-		}
-	}
-	if n != nil {
-		if err := n.takeLoss(); err != nil {
-			return cfs.Attr{}, err
-		}
-	}
-	var a cfs.Attr
-	err := c.incomplete.guard(dir, func() (err error) {
-		a, _, err = c.entryOp(ctx, cred, cfs.Op{Kind: cfs.OpLink, Ino: i, Dir: dir, Name: name, Claim: c.claims(ctx)})
-		return err
-	})
-	if err == nil && nameless {
-		n.linked()
-	}
-	return a, err
-}
-
-// Tmpfile makes and opens a file in a directory without a name (O_TMPFILE). It goes with its last close,
-// unless Link has given it a name by then, which exclusive forbids.
-func (c *Client) Tmpfile(ctx context.Context, cred cfs.Cred, dir cfs.Ino, mode uint32, exclusive bool, flags int) (*File, cfs.Attr, error) {
-	c.nameless.Add(1) // until it is known to be open: see releaseLater
-	defer c.nameless.Add(-1)
-	res, err := c.do(ctx, cred, cfs.Op{Kind: cfs.OpCreate, Dir: dir, Hold: true, Exclusive: exclusive, Flags: cred.Umask,
-		Attr: cfs.Attr{Mode: cfs.ModeRegular | mode&cfs.ModePerm, UID: cred.UID, GID: cred.GID}})
-	if err != nil {
-		return nil, cfs.Attr{}, err
-	}
-	f := c.OpenNew(res[0].Attr, flags)
-	f.n.unlinked(true)
-	return f, res[0].Attr, nil
 }
 
 // truncateRetry is how long a truncation waits for an earlier one of the same file, which
@@ -427,14 +386,21 @@ func (c *Client) lostName(a *cfs.Attr, held bool) {
 	}
 }
 
-// cachedValue returns a value from the cache or the leader. Deferred attribute changes may affect
-// it, so they are committed first.
+// cachedValue returns a value from the cache or the leader. Deferred attribute changes may change
+// or remove extended attributes, but add none. So they are committed first only if there are some.
 func (c *Client) cachedValue(ctx context.Context, k metacache.ValueKey) (metacache.Value, error) {
 	if n := c.inodes.find(k.Ino); n != nil && n.hasPendingAttrs() {
+		if v, err := c.committedValue(ctx, k); err != nil || k.Kind == cfs.QueryListXattr && len(v.Names) == 0 {
+			return v, err
+		}
 		if err := n.flush(ctx); err != nil {
 			return metacache.Value{}, err
 		}
 	}
+	return c.committedValue(ctx, k)
+}
+
+func (c *Client) committedValue(ctx context.Context, k metacache.ValueKey) (metacache.Value, error) {
 	st := c.leases.State()
 	if v, ok := c.cache.Value(k, st.LeaseGen); ok && c.leases.Now() < st.ReadUntil {
 		if v.Kind != cfs.KindOK {

@@ -85,7 +85,7 @@ func (f *frontEnd) invalidateFor(i cfs.Ino, a coherence.Action) {
 			if a.Has(coherence.InvalidateNames) {
 				o.ForgetNames(i)
 			}
-			o.ForgetInode(i)
+			forgetFile(o, i, a)
 		})
 	}
 }

@@ -26,6 +26,13 @@ func (n *inode) isGone() bool {
 	return n.gone
 }
 
+// isNameless reports whether the inode has no committed name.
+func (n *inode) isNameless() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.attr.Nlink == 0 && !n.queued.neverCreated
+}
+
 // checkDeleted finds out whether a lease was lost because its inode was deleted, which loses no
 // data. The reply to the removal may arrive after that to the commit.
 func (n *inode) checkDeleted(ctx context.Context) {
@@ -62,7 +69,11 @@ func (n *inode) unlinkedLocked(held bool) {
 func (n *inode) linked() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.gone, n.errs.muted = false, false
+	n.linkedLocked()
+}
+
+func (n *inode) linkedLocked() {
+	n.gone, n.errs.muted, n.queued.linkable = false, false, false
 	n.orphan.Store(false)
 }
 

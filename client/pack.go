@@ -22,7 +22,7 @@ type packPart struct {
 // isPackableLocked reports whether a chunk should share a stripe. A nearly full cluster does not
 // pack, because deleting a packed file frees its space only after the others have been rewritten.
 func (n *inode) isPackableLocked(k *chunk) bool {
-	return k.state == chunkOpen && k.n > cfs.MaxInline && k.n <= cfs.MaxPacked && (n.sizeLocked() <= cfs.MaxPacked || !n.rightsLocked().Has(coherence.CachePages)) &&
+	return k.state == chunkOpen && k.n > cfs.MaxInline && k.n <= cfs.MaxPacked && (n.sizeLocked() <= cfs.MaxPacked || !n.rightsLocked().Has(coherence.Unshared)) &&
 		n.c.maps.Current().Level >= cfs.LevelSharing && !n.c.sessions.SpaceLow.Load()
 }
 

@@ -114,7 +114,7 @@ func setIf[T any](mask, bit cfs.SetMask, to *T, v T) {
 }
 
 // deferAttrs applies an attribute change in memory, if the file is exclusively leased and the
-// change can neither fail nor shrink it. It also allocates the first bytes of a file that was never
+// change cannot fail. It shrinks a file only if mayEmptyLocked. It also allocates the first bytes of a file that was never
 // written.
 func (n *inode) deferAttrs(mask cfs.SetMask, a *cfs.Attr, allocate uint64) (cfs.Attr, bool) {
 	if !n.order.TryAcquire(orderShared) { // the direct path waits for it
@@ -124,11 +124,12 @@ func (n *inode) deferAttrs(mask cfs.SetMask, a *cfs.Attr, allocate uint64) (cfs.
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	d := &n.dirty
-	if !n.rightsLocked().Has(coherence.BufferAttrs) || n.state.Lease().Dir || n.gone || mask&^deferrableAttrs != 0 {
+	if !n.rightsLocked().Has(coherence.BufferAttrs) || n.state.Lease().Dir || n.gone && !n.orphan.Load() || mask&^deferrableAttrs != 0 {
 		return cfs.Attr{}, false
 	}
 	// A due delta waits for the writes before it, so extending it after each write would starve it.
-	if d.pendingDue && d.seq > d.pendingSeq || mask&cfs.SetSize != 0 && (a.Size < n.sizeLocked() || a.Size > cfs.MaxFileSize) {
+	shrinks := mask&cfs.SetSize != 0 && a.Size < n.sizeLocked()
+	if d.pendingDue && d.seq > d.pendingSeq || shrinks && (a.Size > 0 || !n.mayEmptyLocked()) || mask&cfs.SetSize != 0 && a.Size > cfs.MaxFileSize {
 		return cfs.Attr{}, false
 	}
 	// An allocation must be committed before it spans too many extents for one command.
@@ -138,7 +139,7 @@ func (n *inode) deferAttrs(mask cfs.SetMask, a *cfs.Attr, allocate uint64) (cfs.
 	if !n.recordLocked(attrsPending(mask)) {
 		return cfs.Attr{}, false
 	}
-	d.pending.allocated = max(d.pending.allocated, allocate)
+	d.pending.allocated, d.emptied = max(d.pending.allocated, allocate), d.emptied || shrinks
 	now := time.Now()
 	if d.pending.mask == 0 {
 		d.pendingSince = now
@@ -153,6 +154,24 @@ func (n *inode) deferAttrs(mask cfs.SetMask, a *cfs.Attr, allocate uint64) (cfs.
 		n.markClosedLocked()
 	}
 	return n.overlayLocked(), true
+}
+
+// maxDeferredTruncation bounds the size of a file whose truncation is deferred. A larger one may be
+// emptied for its space.
+const maxDeferredTruncation = 4 << 20
+
+// mayEmptyLocked reports whether a truncation to size 0 can be committed with the data that follows.
+func (n *inode) mayEmptyLocked() bool {
+	d := &n.dirty
+	clean := len(d.chunks) == 0 && n.commit == nil && d.pending.mask&cfs.SetSize == 0 && d.pending.allocated == 0
+	return clean && n.c.cfg.WriteBehind && max(n.attr.Size, n.attr.Blocks*512) <= maxDeferredTruncation && n.rightsLocked().Has(coherence.BufferClose)
+}
+
+// isEmptied reports whether a truncation is deferred.
+func (n *inode) isEmptied() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.dirty.emptied
 }
 
 // hasPendingAttrs reports whether attribute changes are deferred or in flight.

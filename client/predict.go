@@ -54,6 +54,22 @@ func (o *openAhead) withListing() uint32 { return o.by[o.order.Load()].listing()
 // next returns the files that are likely to be read after i.
 func (o *openAhead) next(i cfs.Ino) []cfs.Ino { return o.by[o.order.Load()].next(i) }
 
+// around returns the other files that were listed with i, starting with those that follow it.
+func (o *openAhead) around(i cfs.Ino) (files []cfs.Ino, listed bool) {
+	for k := range o.by {
+		f := &o.by[(int(o.order.Load())+k)%len(o.by)]
+		f.mu.Lock()
+		p, ok := f.at.Peek(i)
+		f.mu.Unlock()
+		if ok {
+			after := p.list.files[p.at+1:]
+			before := p.list.files[max(0, p.at-dirPage):p.at]
+			return slices.Concat(after[:min(len(after), dirPage)], before), true
+		}
+	}
+	return nil, false
+}
+
 // opening records that i is being opened, and returns the files to open with it.
 func (o *openAhead) opening(i cfs.Ino) []cfs.Ino {
 	var next [metacache.Orders][]cfs.Ino

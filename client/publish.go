@@ -92,7 +92,7 @@ func (c *Client) Digest(ctx context.Context, i cfs.Ino) ([]byte, error) {
 			return nil, err
 		}
 	}
-	if c.local.hasNoXattrs(i) {
+	if _, acls := c.local.knownXattrs(i); acls != nil {
 		return nil, cfs.E("get digest", cfs.NoAttr, nil)
 	}
 	return c.GetXattr(ctx, i, cfs.XattrDigest)

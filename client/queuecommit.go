@@ -38,6 +38,8 @@ func (c *Client) sendBatch(b *commitqueue.Batch) {
 		switch v := e.Value.(type) {
 		case *commit:
 			v.dequeued(res, leased, err)
+		case hold:
+			c.released(v, err)
 		case *queuedOp:
 			if errors.Is(err, cfs.Stale) && v.Victim != 0 { // Another client has removed it too.
 				c.writeBehind.dequeue(v, &cfs.Result{})
@@ -115,6 +117,12 @@ func (wb *writeBehind) failed(p *queuedOp, err error) {
 			return wb.salvage.knownLink(i)
 		}), err)
 	}
+	if op.Kind == cfs.OpLink { // A later unlink may rely on it for the file's survival.
+		wb.queue.FailAfter(&p.Entry, err)
+		if n := p.effects[1].n; n.isNameless() {
+			wb.wg.Go(func() { n.c.releaseLater(n.ino) })
+		}
+	}
 	if p.Renamed != 0 {
 		wb.lostNames.add(p.Renamed, err)
 	}
@@ -150,7 +158,7 @@ func (n *inode) queuedOpFailed(on effect, p *queuedOp, err error) {
 		n.dirty.dropPending()
 		n.removeChunksLocked(anyChunk, err)
 		n.gone, n.queued.neverCreated = true, true
-	} else if n.errs.recordLoss(err); !on.isDir && !n.queued.neverCreated {
+	} else if n.errs.recordLoss(err); on.links < 0 && !on.isDir && !n.queued.neverCreated {
 		n.gone, n.errs.muted, n.queued.storeFirst = false, false, false // It keeps its name.
 		n.orphan.Store(false)
 	}

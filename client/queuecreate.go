@@ -3,15 +3,17 @@ package client
 import (
 	"cmp"
 	"context"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/client/internal/session"
+	"github.com/claudefs/claudefs/perm"
 )
 
 // mayCreate reports whether this kind of create can be queued.
 func (wb *writeBehind) mayCreate(cred cfs.Cred, op *cfs.Op) bool {
-	if !wb.cfg.WriteBehind || cred.Enforce || !cfs.ValidName(op.Name) {
+	if !wb.cfg.WriteBehind || cred.Enforce || !cfs.ValidName(op.Name) && !(op.Hold && op.Lease) {
 		return false
 	}
 	switch op.Attr.Mode & cfs.ModeType {
@@ -23,16 +25,16 @@ func (wb *writeBehind) mayCreate(cred cfs.Cred, op *cfs.Op) bool {
 	return false
 }
 
-// create queues a create if the name is known to be free and the directory has no default ACL.
+// create queues a create if the name is known to be free, or the file is to have none.
 func (wb *writeBehind) create(ctx context.Context, cred cfs.Cred, op cfs.Op) (a cfs.Attr, ok bool, err error) {
 	if !wb.mayCreate(cred, &op) {
 		return a, false, nil
 	}
-	if i, known := wb.local.name(op.Dir, op.Name); !known || i != 0 {
+	if i, known := wb.local.name(op.Dir, op.Name); !op.Hold && (!known || i != 0) {
 		return a, false, nil
 	}
 	d := wb.inodes.find(op.Dir)
-	if d == nil || !d.holdsLease() || !wb.lacksDefaultACL(ctx, d) {
+	if d == nil || !d.holdsLease() || !d.isDirectory() || !wb.loadDefaultACL(ctx, d) {
 		return a, false, nil
 	}
 	if wb.hasQuotas() && d.admit(ctx, d.ownersOf(&op), cfs.Room{Inodes: 1}, nil) != nil {
@@ -72,12 +74,12 @@ func (wb *writeBehind) queueCreate(d, n *inode, s *session.Session, cred cfs.Cre
 		return a, false
 	}
 	dir := d.overlayLocked()
-	if dir.Nlink >= cfs.MaxDirLinks || !d.queued.noDefaultACL {
+	if dir.Nlink >= cfs.MaxDirLinks || d.queued.defaultACL == nil {
 		return a, false
 	}
 	op.AtNS = changeTime(dir.CtimeNS)
-	op.Exclusive = true
-	a = createdAttr(&op, &dir, s.ID)
+	op.Exclusive = op.Exclusive || !op.Hold
+	a, acls := createdAttr(&op, &dir, *d.queued.defaultACL, s.ID)
 	a.Volume, _ = d.volumeLocked(0)
 	p := newQueuedOp(s, cred, op, effect{ino: op.Dir, n: d, isDir: true}, effect{ino: op.Ino, n: n})
 	if a.IsDir() {
@@ -86,11 +88,14 @@ func (wb *writeBehind) queueCreate(d, n *inode, s *session.Session, cred cfs.Cre
 	if n != nil { // no other goroutine knows it yet
 		n.mu.Lock()
 		n.attr, n.volumeSeen = a, volumeSeen{a.Volume, max(d.attr.Gen, d.volumeSeen.version)}
-		n.queued.ops = 1
+		if n.queued.ops = 1; a.IsDir() {
+			n.queued.defaultACL = &acls.inherited
+		}
+		n.xattrs.Store(acls)
 		n.mu.Unlock()
 	}
 	ok = wb.push(p, func() bool {
-		return wb.cache.SwapEntry(op.Dir, op.Name, 0, metacache.Entry{Ino: op.Ino, Mode: a.Mode & cfs.ModeType})
+		return op.Hold || wb.cache.SwapEntry(op.Dir, op.Name, 0, metacache.Entry{Ino: op.Ino, Mode: a.Mode & cfs.ModeType})
 	})
 	if !ok {
 		if n != nil {
@@ -101,52 +106,17 @@ func (wb *writeBehind) queueCreate(d, n *inode, s *session.Session, cred cfs.Cre
 		return a, false
 	}
 	wb.inos.use(op.Ino)
-	d.entryChangedLocked(p.effects[0].links, op.AtNS)
+	if op.Hold {
+		d.queued.ops++
+		d.state.Use(time.Now())
+	} else {
+		d.entryChangedLocked(p.effects[0].links, op.AtNS)
+	}
 	return a, true
 }
 
-// lacksDefaultACL reports whether a directory is known to have no default ACL. It queries that
-// once.
-func (wb *writeBehind) lacksDefaultACL(ctx context.Context, d *inode) bool {
-	look := func() (plain, changing bool) {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		return d.queued.noDefaultACL, d.queued.aclSets > 0
-	}
-	plain, changing := look()
-	if plain || changing {
-		return plain
-	}
-	if _, err := wb.getXattr(ctx, d.ino, cfs.XattrACLDefault); cfs.KindOf(err) != cfs.NoAttr {
-		return false
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.state.State().IsExclusive() && d.queued.aclSets == 0 {
-		d.queued.noDefaultACL = true
-	}
-	return d.queued.noDefaultACL
-}
-
-// changesACL records that a command may change a default ACL, until over is called.
-func (wb *writeBehind) changesACL(i cfs.Ino, name string) (over func()) {
-	n := wb.inodes.find(i)
-	if name != cfs.XattrACLDefault || n == nil {
-		return func() {}
-	}
-	by := func(d int) {
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		n.queued.noDefaultACL = false
-		n.queued.aclSets += d
-	}
-	by(1)
-	return func() { by(-1) }
-}
-
-// createdAttr returns the attributes that the cluster will give a new inode, if no default ACL
-// applies.
-func createdAttr(op *cfs.Op, dir *cfs.Attr, s cfs.SessionID) cfs.Attr {
+// createdAttr returns the attributes that the cluster will give a new inode.
+func createdAttr(op *cfs.Op, dir *cfs.Attr, defaultACL perm.ACL, s cfs.SessionID) (cfs.Attr, *inheritedACLs) {
 	a := cfs.Attr{Ino: op.Ino, Mode: op.Attr.Mode & (cfs.ModeType | cfs.ModePerm), Nlink: 1, UID: op.Attr.UID, GID: op.Attr.GID, Map: 1,
 		AtimeNS: op.AtNS, MtimeNS: op.AtNS, CtimeNS: op.AtNS, BtimeNS: op.AtNS}
 	if dir.Mode&cfs.ModeSetgid != 0 {
@@ -157,13 +127,16 @@ func createdAttr(op *cfs.Op, dir *cfs.Attr, s cfs.SessionID) cfs.Attr {
 	switch a.Mode & cfs.ModeType {
 	case cfs.ModeSymlink:
 		a.Size = uint64(len(op.Value))
-		return a
+		return a, noACLs
 	case cfs.ModeDir:
 		a.Nlink, a.Size = 2, cfs.BlockSize
 	}
-	a.Mode &^= op.Flags & 0o777
 	if op.Lease {
 		a.Owner = s
 	}
-	return a
+	if op.Hold {
+		a.Nlink = 0
+	}
+	acls := inherit(&a, defaultACL, op.Flags)
+	return a, acls
 }

@@ -18,6 +18,7 @@ func (wb *writeBehind) remove(ctx context.Context, cred cfs.Cred, kind cfs.OpKin
 	if !known || i == 0 || d == nil || !d.holdsLease() {
 		return false, nil
 	}
+	wb.wantVictim(ctx, i)
 	if err := wb.awaitTurn(ctx); err != nil {
 		return false, err
 	}
@@ -58,19 +59,29 @@ func (wb *writeBehind) queueRemoval(d, n *inode, cred cfs.Cred, op cfs.Op) bool 
 	return true
 }
 
-// victim is an inode that is about to lose its last name.
+// wantVictim asks for the exclusive lease of a file that is about to lose a name, if the removal
+// could not be queued without it.
+func (wb *writeBehind) wantVictim(ctx context.Context, i cfs.Ino) {
+	if a, known := wb.local.attr(i); known && a.IsRegular() && (a.Nlink > 1 || wb.inodes.find(i) != nil) {
+		wb.files.want(ctx, i)
+	}
+}
+
+// victim is an inode that is about to lose a name.
 type victim struct {
 	cfs.Attr
 	n    *inode // locked; nil if it is not in the table
 	held bool   // it is open here
+	// survives is set if it has another name.
+	survives bool
 	// storeFirst is set if its closed data is still needed; see queuedState.
 	storeFirst bool
 }
 
 // lockVictim reports whether inode i can be removed from the locked directory d without a request,
-// and locks it if so. It must have no other name, no entries, no commit that could follow the
-// removal, and no other client's exclusive lease. No client can get that lease meanwhile, because
-// only its creator gets a file's.
+// and locks it if so. It must have no entries, no commit that could follow its deletion, and no other
+// client's exclusive lease, which the cluster grants to none while this one has d's. A file with
+// other names needs this client's lease.
 func (wb *writeBehind) lockVictim(d, n *inode, s *session.Session, i cfs.Ino) (l victim, ok bool) {
 	if !d.mayQueueLocked(s) {
 		return l, false
@@ -81,7 +92,11 @@ func (wb *writeBehind) lockVictim(d, n *inode, s *session.Session, i cfs.Ino) (l
 		return victim{Attr: a}, ok && wb.leases.Now() < st.ReadUntil && !a.IsDir() && a.Nlink == 1 && (a.Owner == 0 || a.Owner == s.ID)
 	}
 	n.mu.Lock()
-	l = victim{Attr: n.overlayLocked(), n: n, held: n.isOpen() && !n.state.Lease().Dir}
+	l = victim{Attr: n.overlayLocked(), n: n}
+	if l.survives = !l.IsDir() && l.Nlink > 1 && wb.mayQueueFiles() && n.mayQueueLocked(s); l.survives {
+		return l, true
+	}
+	l.held = n.isOpen() && !n.state.Lease().Dir
 	l.storeFirst = len(n.closes) > 0 && (n.commit != nil || wb.queue.IsNeeded(n.closes[0].barrier))
 	ok = n.mayQueueLocked(s) && (n.commit == nil || l.storeFirst) && !l.HasSnapshots && (l.Nlink == 1 || l.IsDir() && wb.cache.IsEmpty(i))
 	if !ok {
@@ -110,9 +125,9 @@ func (l *victim) unlink(op *cfs.Op) {
 	if n == nil {
 		return
 	}
-	n.queued.ops++
-	n.queued.links += l.effect().links
-	n.queued.attrs.add(0, &cfs.Attr{}, 0, op.AtNS)
+	if n.linksChangedLocked(l.effect().links, op.AtNS); l.survives {
+		return
+	}
 	n.queued.storeFirst, n.queued.replaced = l.storeFirst, op.Kind == cfs.OpRename
 	n.unlinkedLocked(l.held)
 }

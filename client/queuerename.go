@@ -25,6 +25,9 @@ func (wb *writeBehind) rename(ctx context.Context, cred cfs.Cred, op cfs.Op) (ok
 	if !inOneVolume(ctx, from, to) {
 		return false, nil
 	}
+	if j != 0 {
+		wb.wantVictim(ctx, j)
+	}
 	if err := wb.awaitTurn(ctx); err != nil {
 		return false, err
 	}

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -41,7 +42,7 @@ func (n *inode) ownersOf(create *cfs.Op) owners {
 	defer n.mu.Unlock()
 	a := n.overlayLocked()
 	if create != nil {
-		a = createdAttr(create, &a, 0)
+		a, _ = createdAttr(create, &a, nil, 0)
 	}
 	return n.c.ownersIn(&a)
 }
@@ -195,7 +196,7 @@ func (n *inode) refill(ctx context.Context, of owners, need cfs.Room, growth fun
 		case growth != nil:
 			need.Bytes, err = growth()
 			growth = nil
-		case a.Room.Bytes < need.Bytes || a.Room.Inodes < need.Inodes:
+		case (a.Room.Bytes < need.Bytes || a.Room.Inodes < need.Inodes) && (committed || !slices.ContainsFunc(c.inodes.all(), (*inode).isEmptied)):
 			return cfs.E("write", cfs.QuotaExceeded, nil)
 		default:
 			committed, err = true, c.commitAll(ctx, c.inodes.all())

@@ -102,6 +102,12 @@ func (n *inode) readWritten(p []byte, off uint64) (size uint64, gaps []span, ver
 		copy(p[from-off:to-off], k.data()[from-k.off:to-k.off])
 		gaps = cut(gaps, from, to)
 	}
+	if n.dirty.emptied {
+		for _, g := range gaps {
+			clear(p[g.off-off : g.end-off])
+		}
+		gaps = nil
+	}
 	return size, gaps, n.extents.version
 }
 

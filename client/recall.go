@@ -14,15 +14,19 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 	var above func(Observer)
 	switch wire.RecallKind(r.Kind) {
 	case wire.RecallAttr:
+		if r.Idle {
+			ack.Kind = uint32(c.probe(epoch, i))
+			break
+		}
 		c.cache.RecallAttr(i)
 		c.writeBehind.policy.noteForeignChange(i, c.leases.Now())
 		if !c.inodes.holdsLease(i) { // That lease is recalled before anything changes.
 			c.cache.EvictListing(i) // A directory may be moving, and its listing has the parent.
 		}
-		if n := c.inodes.find(i); n != nil {
-			n.dropExtents()
-		}
 		above = func(o Observer) { o.ForgetInode(i) }
+		if n := c.inodes.find(i); n != nil && n.recallRead(epoch, r.AttrsOnly) {
+			ack.Kind, above = uint32(wire.AckOpen), func(Observer) { c.frontEnd.content().ForgetAttrs(i) }
+		}
 	case wire.RecallName:
 		c.cache.RecallName(dir, string(r.Name))
 		above = func(o Observer) { forgetEntry(o, dir, string(r.Name)) }
@@ -62,6 +66,12 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 		return
 	case wire.RecallRanges:
 		c.wg.Go(func() { c.serveRangeRecall(epoch, i, ack) })
+		return
+	case wire.RecallLocks:
+		c.wg.Go(func() {
+			c.locks.Recall(i)
+			c.leases.Acknowledge(epoch, ack)
+		})
 		return
 	case wire.RecallSync:
 		c.wg.Go(func() { c.syncFor(epoch, r.MapVersion, ack) })
@@ -110,6 +120,7 @@ func (c *Client) reportFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
 func (c *Client) returnLeaseFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
 	end := c.writeBehind.policy.beginRecall(i, c.leases.Now())
 	c.cache.RecallExclusive(i)
+	c.fileLeases.recalled(i)
 	c.wg.Go(func() {
 		defer end()
 		c.exclusive.freezeForRecall(i)

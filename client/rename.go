@@ -74,7 +74,7 @@ func (c *Client) renameNow(ctx context.Context, cred cfs.Cred, op cfs.Op) error 
 			Attr: cfs.Attr{Mode: cfs.ModeChar, UID: cred.UID, GID: cred.GID}})
 	}
 	res, err := c.doHolding(ctx, cred, op, to.Dir, to.Name, then...)
-	if err != nil || from == to || c.exclusive.held.Load() == 0 {
+	if err != nil || from == to || c.exclusive.held.Load() == 0 && !c.fileLeases.acquiring.Load() {
 		return err
 	}
 	for _, m := range moves {
@@ -94,7 +94,7 @@ func (n *inode) renamedIn(dir *cfs.Attr) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {
-	case !n.state.State().HasLease() || n.attr.Gen >= dir.Gen:
+	case !n.state.State().HasLease() && !n.acquiring || n.attr.Gen >= dir.Gen:
 	case n.commit != nil || !n.attr.IsDir() && n.attr.Nlink > 1:
 		return false
 	default:

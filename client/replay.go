@@ -32,6 +32,7 @@ func (r *replay) begin(s *session.Session, absence uint64) {
 	r.last.Store(&replayStart{absence, time.Now()})
 	c.log.Warn("the client was cut off, and others have not waited for it; committing its buffered changes", "session", uint64(s.ID))
 	c.cache.RevokeGrants()
+	c.locks.Revoke()
 	all := c.inodes.all()
 	c.salvage.begin(c.lastLinks(all))
 	var sole []*inode // open for writing, and not known to be shared
@@ -60,6 +61,9 @@ func (r *replay) begin(s *session.Session, absence uint64) {
 func (r *replay) run(s *session.Session, sole []*inode) error {
 	c := r.c
 	if err := c.inherited.wait(c.ctx); err != nil {
+		return err
+	}
+	if err := c.locks.ReturnAll(c.ctx); err != nil {
 		return err
 	}
 	c.drainFrontEnd()

@@ -116,7 +116,10 @@ func testRestripeOverwrites(t *testing.T) {
 		t.Errorf("generation %d after %d: nobody learns of the new extents", after.Gen, before.Gen)
 	}
 	after.Owner = before.Owner // which was asked to let go
-	if after.Gen = before.Gen; after != before {
+	if after.ContentVersion() != before.ContentVersion() {
+		t.Errorf("content version %d after %d: every mount drops its pages", after.ContentVersion(), before.ContentVersion())
+	}
+	if after.Gen, after.ContentGen = before.Gen, before.ContentGen; after != before {
 		t.Errorf("the attributes are\n%+v, before\n%+v", after, before)
 	}
 	mustRestripe(t, r, ino, 0, 0) // what is good stays

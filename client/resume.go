@@ -56,7 +56,7 @@ func (c *Client) restoreInode(st *savedInode) {
 	n := c.open(st.Ino)
 	n.attr, n.gone = st.Attr, st.Gone
 	n.errs = writeErrors{count: st.Failures, reported: st.Reported, err: st.Failure.loss().err, lost: st.Lost.loss()}
-	n.state.Opened(st.Shared, metacache.Grant{}, time.Time{})
+	n.state.Opened(st.Shared, false, metacache.Grant{}, time.Time{})
 	n.state.LoseLocks(st.LocksLostIn, fromUnixNS(st.LocksLostNS))
 	if !st.Open {
 		c.release(n) // It stays in the table if it has an unreported error.

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 
+	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/wire"
@@ -13,7 +14,7 @@ import (
 func (c *Client) sessionHooks() session.Hooks {
 	return session.Hooks{
 		Report: c.report, Recall: c.recall, FreeSpace: c.freeSpace,
-		Returned: c.replay.begin, Present: c.cache.RevokeGrants, Claims: func() []uint64 { return c.queue.ClaimIDs() },
+		Returned: c.replay.begin, Present: c.cache.RevokeGrants, Claims: c.claimIDs,
 		Reported:   func(req *wirepb.Heartbeat) { c.salvage.report.delivered(req.Loss) },
 		Syncing:    func() { c.syncing.set(syncGrace) },
 		EpochEnded: func() { c.frontEnd.invalidate(Observer.ForgetAll) },
@@ -29,6 +30,13 @@ func (c *Client) sessionHooks() session.Hooks {
 			c.frontEnd.invalidate(Observer.ForgetAll)
 		},
 	}
+}
+
+// claimIDs returns what another client must not have taken during an absence. The cluster checks the
+// names that do not fit when they are replayed.
+func (c *Client) claimIDs() []uint64 {
+	ids := append(c.locks.ClaimIDs(), c.queue.ClaimIDs()...)
+	return ids[:min(len(ids), cfs.MaxClaimIDs)]
 }
 
 func (c *Client) report(req *wirepb.Heartbeat, withOpens bool) {

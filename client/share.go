@@ -27,7 +27,7 @@ type shareRecalls struct {
 
 // Shared reports whether an inode is open here and in another client, and one of them can write.
 // It is as current as the last open by any of them.
-func (c *Client) Shared(i cfs.Ino) bool { return !c.inodes.has(i, coherence.CachePages) }
+func (c *Client) Shared(i cfs.Ino) bool { return !c.inodes.has(i, coherence.Unshared) }
 
 // SharedWithWriter is like Shared, but returns false if the other clients are known to only read.
 // The leader reveals that only of clients that open the file after a writer here.
@@ -75,6 +75,7 @@ func (n *inode) mayBuffer(ctx context.Context) bool {
 // returns, so that it cannot replace the other client's writes. A reader waits at most shareWait.
 func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack, byWriter bool) {
 	_, cached := c.local.attr(i)
+	_, readLease := c.cache.Attr(i, c.leases.State().LeaseGen)
 	c.cache.RecallAttr(i) // A reply in flight may say that the client is alone.
 	n := c.inodes.find(i)
 	if n == nil {
@@ -84,9 +85,14 @@ func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack, byWriter boo
 	open := n.isOpen() || n.hasSharedDirtyData()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	a := n.state.RecallShare(coherence.Share{ByWriter: byWriter, Open: open, Written: n.isWrittenLocked(), Cached: cached}, time.Now())
+	if cached && readLease && open { // The leader has not recalled that lease.
+		n.state.KeepContent(epoch)
+	}
+	cached = cached || n.rightsLocked().Has(coherence.LeasedPages)
+	active := n.isActiveLocked()
+	a := n.state.RecallShare(coherence.Share{ByWriter: byWriter, Open: open, Written: n.isWrittenLocked(), Active: active, Cached: cached}, time.Now())
 	if a.Has(coherence.DrainPages) {
-		n.shares.pagesDrained = c.frontEnd.start(func(o Observer) { o.ForgetInode(i) })
+		n.shares.pagesDrained = c.frontEnd.start(func(o Observer) { forgetFile(o, i, a) })
 	}
 	if a.Has(coherence.AckOpen) {
 		ack.Kind = uint32(wire.AckOpen)
@@ -98,7 +104,7 @@ func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack, byWriter boo
 	if n.shares.flushing++; n.shares.flushing == 1 { // The leader repeats the recall.
 		n.shares.deadline = time.Now().Add(shareWait)
 	}
-	ack.Kind = uint32(wire.AckWrites)
+	ack.Kind, ack.Passive = uint32(wire.AckWrites), !active
 	drained, deadline, done := n.shares.pagesDrained, n.shares.deadline, make(chan struct{})
 	c.wg.Go(func() {
 		defer close(done)

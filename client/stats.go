@@ -16,7 +16,7 @@ type Stats struct {
 	activity activity
 
 	inlineBytesFetched, bytesCopied, commits, behindCommands, behindOps atomic.Uint64
-	forgetsLate, acquired                                               atomic.Uint64
+	forgetsLate, acquired, filesAcquired                                atomic.Uint64
 }
 
 // ShardsFetched is the number of shard ranges that nodes have sent, verified.
@@ -82,6 +82,7 @@ func (s *Stats) Register(reg prometheus.Registerer) {
 		{"restripe_failures_total", "Restriping errors.", &s.restripe.Failures},
 		{"forgets_late_total", "Lease recalls acknowledged before the kernel cache was invalidated.", &s.forgetsLate},
 		{"directories_acquired_total", "Exclusive leases acquired on existing directories.", &s.acquired},
+		{"files_acquired_total", "Exclusive leases acquired on existing files.", &s.filesAcquired},
 		{"name_operations_behind_total", "Directory changes queued for write-behind.", &s.behindOps},
 		{"name_commands_behind_total", "Commands that committed queued directory changes.", &s.behindCommands},
 		{"commits_total", "Commands that committed extents.", &s.commits},

@@ -17,7 +17,7 @@ const idlePoll = time.Millisecond
 // Suspend ends the client but not its session, so that another process on this machine can continue
 // the session with Config.Resume before it expires. No other call may be in progress.
 //
-// Suspend commits all dirty data and returns all exclusive and range leases. It does not notify the
+// Suspend commits all dirty data and returns all exclusive, range and lock leases. It does not notify the
 // observer: the caller must have invalidated that cache. The result describes the session's locks,
 // open files and unreported write-back errors. If Suspend fails, the client keeps working.
 func (c *Client) Suspend(ctx context.Context) ([]byte, error) {
@@ -50,6 +50,9 @@ func (c *Client) quiesce(ctx context.Context) error {
 				return err
 			}
 		}
+		if err := c.locks.ReturnAll(ctx); err != nil {
+			return err
+		}
 		c.holds.wait(ctx)
 		if ctxtime.Sleep(ctx, idlePoll); ctx.Err() != nil {
 			return ctxsync.Error(ctx, "wait for background commands")
@@ -62,7 +65,8 @@ func (c *Client) quiesce(ctx context.Context) error {
 }
 
 func (c *Client) isQuiet() bool {
-	return !c.writeBehind.inos.isFetching() && !c.locks.InUse() && !c.holds.sending() && !slices.ContainsFunc(c.inodes.all(), (*inode).isPinned)
+	return !c.writeBehind.inos.isFetching() && !c.locks.InUse() && !c.holds.sending() && !c.queue.HasChanges() &&
+		!slices.ContainsFunc(c.inodes.all(), (*inode).isPinned)
 }
 
 // saveState describes a client whose goroutines have ended.

@@ -13,7 +13,7 @@ import (
 
 // visible returns the attributes that stat shows.
 func visible(a cfs.Attr) cfs.Attr {
-	a.Gen, a.Map, a.Owner = 0, 0, 0
+	a.Gen, a.ContentGen, a.Map, a.Owner = 0, 0, 0, 0
 	return a
 }
 

@@ -25,7 +25,7 @@ func testRenameLeavesWhiteout(t *testing.T) {
 	if whiteout.Mode != cfs.ModeChar || whiteout.Rdev != 0 || whiteout.UID != me.UID {
 		t.Errorf("the old name is %+v, want a whiteout", whiteout)
 	}
-	if moved.Ino != file.Ino || moved.Gen != whiteout.Gen {
+	if moved.Ino != file.Ino || cl.attr(file.Ino).Gen != whiteout.Gen {
 		t.Errorf("the new name is %+v, want inode %d at log index %d", moved, file.Ino, whiteout.Gen)
 	}
 	if got := names(t, other, dir); len(got) != 2 {

@@ -89,7 +89,7 @@ func (n *inode) aimLocked(at *spot) {
 	r := n.rightsLocked()
 	if owned := at.ranged || r.Has(coherence.OwnEnd); !at.begun || !at.moves && !owned {
 		at.off, at.moves = n.sizeLocked(), !owned
-		at.tentative = at.moves && (at.tentative || !r.Has(coherence.CachePages))
+		at.tentative = at.moves && (at.tentative || !r.Has(coherence.Unshared))
 	}
 }
 
@@ -98,6 +98,36 @@ func (n *inode) aimLocked(at *spot) {
 func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (took int, lacks shortage, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if gap := n.gapLocked(at); gap > 0 {
+		padding := *at
+		padding.off -= gap
+		_, lacks, err = n.fillLocked(zeroBlock[:gap], &padding, l, spare)
+		return 0, lacks, err
+	}
+	return n.fillLocked(p, at, l, spare)
+}
+
+// minPadded is the size from which a chunk is continued across a gap.
+const minPadded = 64 << 10
+
+var zeroBlock [cfs.BlockSize]byte
+
+// gapLocked returns the size of a hole of less than a block that a sequential writer leaves at the
+// end of the file, as HDF5 does for its headers. Writing it as zeros keeps the stripe whole.
+func (n *inode) gapLocked(at *spot) uint64 {
+	chunks := n.dirty.chunks
+	if at.atEnd || len(chunks) == 0 {
+		return 0
+	}
+	k := chunks[len(chunks)-1]
+	if gap := at.off - k.end(); gap > 0 && gap < cfs.BlockSize && k.state == chunkOpen && k.n >= minPadded && k.end() == n.sizeLocked() &&
+		n.rightsLocked().Has(coherence.OwnContent) {
+		return gap
+	}
+	return 0
+}
+
+func (n *inode) fillLocked(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (took int, lacks shortage, err error) {
 	d, sess, limit := &n.dirty, n.c.sessions.Current(), l.StripeBytes()
 	if err := n.fencedLocked(at.from, sess); err != nil {
 		return 0, lacks, err
@@ -149,6 +179,7 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 	k.fill(p[:took], off)
 	n.allocation.add(off, off+uint64(took))
 	at.off, at.begun = off+uint64(took), true
+	n.active = n.writers > 0
 	d.wrote(k, cmp.Or(at.from.MtimeNS, d.writeTime(n.attr.CtimeNS)))
 	if k.n >= limit {
 		d.fullEnd = k.end()

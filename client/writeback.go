@@ -28,6 +28,7 @@ func (c *Client) runWriteBack() {
 			for _, n := range c.inodes.all() {
 				c.exclusive.age(n, now)
 			}
+			c.locks.ReturnIdle(now)
 		}
 	}
 }

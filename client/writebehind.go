@@ -12,9 +12,10 @@ import (
 	"github.com/claudefs/claudefs/client/internal/commitqueue"
 	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/client/internal/session"
+	"github.com/claudefs/claudefs/perm"
 )
 
-// writeBehind applies creates, removals, renames and attribute changes to exclusively leased
+// writeBehind applies creates, links, removals, renames and attribute changes to exclusively leased
 // directories in memory, and queues them. Each of those methods returns false if the operation must
 // be sent directly, and an error only if its context has ended.
 type writeBehind struct {
@@ -22,6 +23,7 @@ type writeBehind struct {
 	inos      inoPool
 	local     *localView
 	exclusive *exclusiveLeases
+	files     *fileLeases
 	getXattr  func(context.Context, cfs.Ino, string) ([]byte, error)
 	readPage  func(context.Context, cfs.Ino, metacache.Pos, attrMode) (*metacache.Page, error)
 
@@ -53,11 +55,13 @@ func newQueuedOp(s *session.Session, cred cfs.Cred, op cfs.Op, effects ...effect
 
 // queuedState sums up the effects of the queued operations on an inode. inode.mu guards it.
 type queuedState struct {
-	ops          int // while above 0, attributes from the leader are stale
-	links        int
-	attrs        attrDelta
-	noDefaultACL bool // a directory that is known to have no default ACL
-	aclSets      int  // commands that change the default ACL
+	ops        int // while above 0, attributes from the leader are stale
+	links      int
+	attrs      attrDelta
+	defaultACL *perm.ACL // of a directory, or nil if it is unknown
+	aclSets    int       // commands in flight that change the default ACL
+	aclVersion int       // rises when one of them begins or ends
+	linkable   bool      // a file without a name that may still get one
 	// storeFirst is set if a queued operation deletes the file, but earlier ones need its data. A
 	// crash between them would otherwise leave the file empty.
 	storeFirst bool

@@ -456,10 +456,10 @@ func testWriteBehindIsolatesRejectedCreate(t *testing.T) {
 	}
 }
 
-// Only the leader applies a default ACL, so creates under one are synchronous.
-func TestDefaultACLDisablesWriteBehind(t *testing.T) { inBubble(t, testDefaultACLDisablesWriteBehind) }
+// A queued create gets the mode from the default ACL that its directory has at the time.
+func TestDefaultACLUnderWriteBehind(t *testing.T) { inBubble(t, testDefaultACLUnderWriteBehind) }
 
-func testDefaultACLDisablesWriteBehind(t *testing.T) {
+func testDefaultACLUnderWriteBehind(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
@@ -472,15 +472,17 @@ func testDefaultACLDisablesWriteBehind(t *testing.T) {
 	must(t, c.SetXattr(ctx, me, dir, cfs.XattrACLDefault, acl, 0))
 	a, err := c.Create(ctx, cfs.Cred{Umask: 0o077}, dir, "with", cfs.ModeRegular|0o666, 0, "", true)
 	must(t, err)
-	if a.Mode&0o777 != 0o660 || counter(t, c, "name_operations_behind") != count {
-		t.Errorf("mode %o", a.Mode)
-	}
 	must(t, c.RemoveXattr(ctx, me, dir, cfs.XattrACLDefault))
-	_, err = c.Create(ctx, me, dir, "without", cfs.ModeRegular|0o666, 0, "", true)
+	b, err := c.Create(ctx, cfs.Cred{Umask: 0o077}, dir, "without", cfs.ModeRegular|0o666, 0, "", true)
 	must(t, err)
-	if counter(t, c, "name_operations_behind") != count+1 {
-		t.Error("the create was not queued")
+	if a.Mode&0o777 != 0o660 || b.Mode&0o777 != 0o600 {
+		t.Errorf("mode %o with the ACL and %o without", a.Mode, b.Mode)
 	}
+	if counter(t, c, "name_operations_behind") != count+2 {
+		t.Error("a create was not queued")
+	}
+	cl.wantCommitted(t, c, visible(a))
+	cl.wantCommitted(t, c, visible(b))
 }
 
 // Goroutines create the same names, and mix queued with synchronous operations.

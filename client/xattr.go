@@ -13,7 +13,14 @@ import (
 
 // GetXattr returns the value of an extended attribute, or cfs.NoAttr.
 func (c *Client) GetXattr(ctx context.Context, i cfs.Ino, name string) ([]byte, error) {
-	if cfs.CheckXattrName(name) == cfs.KindOK && c.local.hasNoXattrs(i) || name == perm.CapabilityXattr && c.inodes.has(i, coherence.NoPrivileges) {
+	a, acls := c.local.knownXattrs(i)
+	known := acls != nil && cfs.CheckXattrName(name) == cfs.KindOK
+	if known {
+		if value := acls.value(name, a.Mode); value != nil {
+			return value, nil
+		}
+	}
+	if known || name == perm.CapabilityXattr && c.inodes.has(i, coherence.NoPrivileges) {
 		return nil, cfs.E("get xattr", cfs.NoAttr, nil)
 	}
 	v, err := c.cachedValue(ctx, metacache.ValueKey{Ino: i, Kind: cfs.QueryGetXattr, Name: name})
@@ -38,7 +45,7 @@ func (c *Client) changeXattr(ctx context.Context, cred cfs.Cred, op cfs.Op) (err
 		return err
 	}
 	if n := c.inodes.find(op.Ino); n != nil {
-		if n.noXattrs.Store(false); n.hasPendingAttrs() {
+		if n.xattrs.Store(nil); n.hasPendingAttrs() {
 			if err := n.flush(ctx); err != nil {
 				return err
 			}
@@ -46,36 +53,17 @@ func (c *Client) changeXattr(ctx context.Context, cred cfs.Cred, op cfs.Op) (err
 	}
 	defer c.writeBehind.changesACL(op.Ino, op.Name)()
 	_, err = c.change(ctx, cred, op)
+	if n := c.inodes.find(op.Ino); n != nil { // Its lease may have been acquired meanwhile.
+		n.xattrs.Store(nil)
+	}
 	return err
 }
 
 // ListXattr lists the names of an inode's extended attributes.
 func (c *Client) ListXattr(ctx context.Context, i cfs.Ino) ([]string, error) {
-	if c.local.hasNoXattrs(i) {
-		return nil, nil
+	if _, acls := c.local.knownXattrs(i); acls != nil {
+		return acls.names(), nil
 	}
 	v, err := c.cachedValue(ctx, metacache.ValueKey{Ino: i, Kind: cfs.QueryListXattr})
 	return slices.Clone(v.Names), err
-}
-
-// trivialACL reports whether op leaves an exclusively leased inode without ACLs, as cp -a does for
-// each file. It returns the equivalent change of attributes, which can be deferred.
-func (v *localView) trivialACL(cred cfs.Cred, op *cfs.Op) (mask cfs.SetMask, a cfs.Attr, ok bool) {
-	if op.Name != cfs.XattrACLAccess && op.Name != cfs.XattrACLDefault || cred.Enforce || op.Flags&^cfs.XattrKillSgid != 0 || v.readOnly() {
-		return 0, a, false
-	}
-	if a, ok = v.inodes.exclusiveAttr(op.Ino); !ok || !v.hasNoXattrs(op.Ino) {
-		return 0, a, false
-	}
-	if op.Kind == cfs.OpRemoveXattr {
-		return 0, a, true
-	}
-	acl, kind := perm.ParseACL(op.Value)
-	if kind != cfs.KindOK || acl == nil || op.Name != cfs.XattrACLAccess || !acl.IsMode() {
-		return 0, a, false
-	}
-	if a.Mode = a.Mode&^0o777 | acl.Mode(); op.Flags != 0 {
-		a.Mode &^= cfs.ModeSetgid
-	}
-	return cfs.SetMode, a, true
 }

@@ -37,6 +37,7 @@ const (
 	InvalidateInode Action = 1 << iota // drop the front end's attributes and pages, and wait
 	InvalidateNames                    // the same for a directory's entries
 	DrainPages                         // write back and drop the front end's pages in the background
+	KeepCache                          // with those steps on a file: write back, but drop nothing
 	CommitOld                          // commit the changes that are older than MaxDirtyAge
 	CommitRanged                       // commit the data that range leases cover
 	CommitAll                          // commit all changes
@@ -72,6 +73,8 @@ type Lease struct {
 	// RivalUntil is set for a directory that another client has changed recently. That client may
 	// claim the same names, and would not see this one's claims if it were cut off.
 	RivalUntil time.Time
+	// Content is the version of a file's content at the grant, or 0 if the file is new.
+	Content uint64
 }
 
 // Machine is the state of one inode. The zero value is in state Unknown.
@@ -85,7 +88,11 @@ type Machine struct {
 	aloneUnder  metacache.Grant // the read lease under which the state is Alone
 	confirmed   time.Time       // when the leader last reported the sharing
 	onlyReaders bool            // no other client is known to write
+	disturbed   bool            // one is known to write, or to have opened the file in order to
 	ranges      *ranges         // nil until a write finds the file shared
+
+	// contentEpoch is that of a read lease on the content which has outlasted the attributes, or 0.
+	contentEpoch uint64
 
 	locksLostIn cfs.SessionID
 	locksLostAt time.Time

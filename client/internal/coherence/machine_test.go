@@ -19,16 +19,16 @@ func (s State) String() string {
 }
 
 func (a Action) String() string {
-	return bitNames(uint16(a), "InvalidateInode InvalidateNames DrainPages CommitOld CommitRanged CommitAll Surrender "+
+	return bitNames(uint32(a), "InvalidateInode InvalidateNames DrainPages KeepCache CommitOld CommitRanged CommitAll Surrender "+
 		"DropContent RequestRange ReturnRanges AckOpen AckWrites")
 }
 
 func (r Rights) String() string {
-	return bitNames(uint16(r), "OwnAttrs NoPrivileges GrantTTL BufferAttrs BufferNames OwnContent OwnEnd CachePages "+
-		"KeepPages BufferWrites LeaseRanges BufferRanges BufferClose CloseBeforeName LocalLocks")
+	return bitNames(uint32(r), "OwnAttrs NoPrivileges GrantTTL BufferAttrs BufferNames OwnContent OwnEnd Unshared CachePages LeasedPages "+
+		"KeepPages BufferWrites LeaseRanges BufferRanges BufferClose CloseBeforeName LocalLocks GrantReadLocks GrantWriteLocks")
 }
 
-func bitNames(bits uint16, names string) string {
+func bitNames(bits uint32, names string) string {
 	var set []string
 	for i, name := range strings.Fields(names) {
 		if bits&(1<<i) != 0 {
@@ -86,9 +86,13 @@ func (s *script) step(t *testing.T, verb string, args []string) string {
 		s.now = s.now.Add(passed)
 		a = s.Tick(s.now, Usage{Busy: has("open"), Written: has("open"), FrontEndTTL: time.Second})
 	case "opened":
-		s.Opened(has("shared"), metacache.Grant{LeaseGen: 1}.If(has("writer")), s.now)
+		s.Opened(has("shared"), has("quiet"), metacache.Grant{LeaseGen: 1}.If(has("writer")), s.now)
 	case "share":
-		a = s.RecallShare(Share{ByWriter: has("by-writer"), Open: !has("closed"), Written: has("written"), Cached: has("cached")}, s.now)
+		a = s.RecallShare(Share{ByWriter: has("by-writer"), Open: !has("closed"), Written: has("written"), Active: has("written") && !has("passive"), Cached: has("cached")}, s.now)
+	case "keep-content":
+		s.KeepContent(1)
+	case "recall-content":
+		s.RecallContent()
 	case "write":
 		a = s.WriteShared(s.Covers(0, 10), !has("random"), s.now)
 		_, s.recalls = s.RangeHolder()
@@ -106,11 +110,15 @@ func (s *script) step(t *testing.T, verb string, args []string) string {
 
 // rights lists the rights under normal conditions, or those that the given conditions take away.
 func (s *script) rights(has func(string) bool) string {
-	normal := Conditions{Session: 1, SessionValid: true, StillAlone: true, RangeLeases: true}
+	normal := Conditions{Session: 1, SessionValid: true, StillAlone: true, RangeLeases: true, LockLeases: true, Epoch: 1}
 	c := Conditions{
 		Session: 1, SessionValid: !has("expired"), StillAlone: !has("recalled"), RangeLeases: !has("no-ranges"),
 		HeartbeatsLate: has("late"), OutcomeUnknown: has("outcome-unknown"), Strict: has("strict"), ReadOnly: has("read-only"),
 		Syncing: has("syncing"), CannotStore: has("cannot-store"), MetadataFull: has("metadata-full"),
+		LockLeases: true, Epoch: 1, Active: has("active"), NoData: has("no-data"),
+	}
+	if has("new-epoch") {
+		c.Epoch = 2
 	}
 	if has("new-session") {
 		c.Session = 2

@@ -16,8 +16,9 @@ const (
 )
 
 // Opened records the leader's reply to an open that was sent under g. For a reader g is zero,
-// because the leader does not report other readers.
-func (m *Machine) Opened(shared bool, g metacache.Grant, now time.Time) {
+// because the leader does not report other readers. See cfs.Answer for shared and quiet.
+func (m *Machine) Opened(shared, quiet bool, g metacache.Grant, now time.Time) {
+	m.disturbed = shared && !quiet
 	switch {
 	case m.sharing == Immutable:
 	case shared:
@@ -29,6 +30,13 @@ func (m *Machine) Opened(shared bool, g metacache.Grant, now time.Time) {
 	}
 	m.aloneUnder, m.confirmed, m.onlyReaders = g, now, m.onlyReaders && shared
 }
+
+// KeepContent records that the client keeps the read lease on the content in an epoch, although it
+// drops the attributes. An epoch of 0 ends that lease.
+func (m *Machine) KeepContent(epoch uint64) { m.contentEpoch = epoch }
+
+// RecallContent records that another client changes the content.
+func (m *Machine) RecallContent() { m.contentEpoch, m.disturbed = 0, true }
 
 // AloneUnder returns the read lease that the state Alone depends on.
 func (m *Machine) AloneUnder() metacache.Grant { return m.aloneUnder }
@@ -43,7 +51,8 @@ type Share struct {
 	ByWriter bool // the other client can write
 	Open     bool // this one has a handle or dirty data
 	Written  bool // this one has a handle that can write, or dirty data
-	Cached   bool // its attributes are leased, so a change will recall the front end's pages
+	Active   bool // see Conditions
+	Cached   bool // its content is leased, so a change will recall the front end's pages
 }
 
 // RecallShare records that another client opens the file, and that one of the two can write.
@@ -54,6 +63,9 @@ func (m *Machine) RecallShare(s Share, now time.Time) (a Action) {
 	}
 	if m.sharing != Shared && (s.Written || !s.Cached) {
 		a = DrainPages
+	}
+	if s.Written && s.Cached && !s.Active {
+		a |= KeepCache
 	}
 	m.onlyReaders = s.Written && !s.ByWriter && (m.onlyReaders || m.sharing != Shared)
 	m.sharing, m.confirmed = Shared, now

@@ -212,7 +212,7 @@ func (q *Queue) overtakeLocked(b *Batch) (overtook bool) {
 		}
 		op := &e.Ops[0]
 		victim := e.Victim
-		stuck := inodes[victim] || names[cfs.Link{Dir: op.Dir, Name: op.Name}] || victim == 0 && op.Kind == cfs.OpRmdir
+		stuck := inodes[victim] || op.Name != "" && names[cfs.Link{Dir: op.Dir, Name: op.Name}] || victim == 0 && op.Kind == cfs.OpRmdir
 		switch {
 		case e.kind == kindChange && (stuck || !e.removes() || e.err != nil):
 			e.forEachInode(func(i cfs.Ino) { inodes[i] = true })

@@ -46,6 +46,7 @@ type Config struct {
 type Entry struct {
 	Session *session.Session
 	Cred    cfs.Cred // of a change
+	AnyUser bool     // a change that needs no Cred
 	Ops     []cfs.Op
 	Inodes  []cfs.Ino // that it changes
 	Renamed cfs.Ino   // an inode that it only renames, or 0
@@ -301,7 +302,7 @@ func (e *Entry) forEachInode(fn func(cfs.Ino)) {
 // removes reports whether the entry removes a name, and adds none.
 func (e *Entry) removes() bool {
 	for i := range e.Ops {
-		if k := e.Ops[i].Kind; k != cfs.OpUnlink && k != cfs.OpRmdir && k != cfs.OpAcquire {
+		if k := e.Ops[i].Kind; k != cfs.OpUnlink && k != cfs.OpRmdir && k != cfs.OpRelease && k != cfs.OpAcquire {
 			return false
 		}
 	}

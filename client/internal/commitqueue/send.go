@@ -14,7 +14,7 @@ import (
 
 // Limits of a command.
 const (
-	maxOps     = 256
+	MaxOps     = 256
 	MaxExtents = 256
 	MaxInline  = 1 << 20
 )
@@ -49,6 +49,7 @@ type Batch struct {
 	q            *Queue
 	ops, extents int
 	inline       int
+	hasCred      bool
 	full         bool
 	overtakes    bool
 	began        time.Time
@@ -213,12 +214,14 @@ func (q *Queue) addLocked(b *Batch, e *Entry) bool {
 	}
 	if len(b.Entries) == 0 {
 		b.Session, b.Err = e.Session, e.err
-	} else if b.full = b.Entries[0].solo || e.solo || ops > maxOps || extents > MaxExtents || inline > MaxInline; b.full || !b.suits(e) {
+	} else if b.full = b.Entries[0].solo || e.solo || ops > MaxOps || extents > MaxExtents || inline > MaxInline; b.full || !b.suits(e) {
 		return false
 	}
 	if e.kind == kindChange {
-		b.Cred = e.Cred
 		b.Changes++
+	}
+	if e.needsCred() {
+		b.Cred, b.hasCred = e.Cred, true
 	}
 	e.state, e.due = inFlight, true
 	e.forEachInode(func(i cfs.Ino) { q.busy[i] = b })
@@ -228,9 +231,11 @@ func (q *Queue) addLocked(b *Batch, e *Entry) bool {
 
 // suits reports whether e may share a command with the batch, which has one session and one user.
 func (b *Batch) suits(e *Entry) bool {
-	sameUser := e.kind == kindCommit || b.Changes == 0 || e.Cred.UID == b.Cred.UID && e.Cred.GID == b.Cred.GID
+	sameUser := !e.needsCred() || !b.hasCred || e.Cred.UID == b.Cred.UID && e.Cred.GID == b.Cred.GID
 	return sameUser && e.Session == b.Session && (e.err == nil) == (b.Err == nil)
 }
+
+func (e *Entry) needsCred() bool { return e.kind == kindChange && !e.AnyUser }
 
 func (q *Queue) beginLocked(b *Batch, through uint64) {
 	if len(b.Entries) == 0 {

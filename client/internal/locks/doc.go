@@ -5,6 +5,9 @@
 //	err := t.Set(ctx, ino, lock, true)
 //	defer t.Release(ctx, ino, lock.Kind, lock.Owner)
 //
+// A request for a lock that no other client wants also takes a lease (see cfs.LockKeep). The table
+// then grants the file's locks by itself, until the leader recalls the lease or an owner must wait.
+//
 // An owner is a process or an open file description, as the front end defines it. Every request
 // first commits the file's dirty data, so that the next holder sees it. A canceled request leaves
 // no lock behind. Locks end with their session, and the owner's next request then fails once.

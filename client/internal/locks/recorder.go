@@ -25,8 +25,7 @@ func (t *Table) publishLocked(o *lockOwner, held lockedRanges) {
 	}
 }
 
-// publishBefore records the locks that an owner holds whether or not the request l takes effect. If
-// l is nil, it records all of them.
+// publishBefore records the locks that an owner holds whether or not the request l takes effect.
 func (t *Table) publishBefore(o *lockOwner, l *cfs.Lock) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -34,13 +33,11 @@ func (t *Table) publishBefore(o *lockOwner, l *cfs.Lock) {
 		return
 	}
 	held := o.locked
-	if l != nil {
-		for _, r := range o.locked.within(l.Start, l.End) {
-			if r.Type > l.Type {
-				weaker := *l
-				weaker.Start, weaker.End = r.Start, r.End
-				held = held.with(&weaker)
-			}
+	for _, r := range o.locked.within(l.Start, l.End) {
+		if r.Type > l.Type {
+			weaker := *l
+			weaker.Start, weaker.End = r.Start, r.End
+			held = held.with(&weaker)
 		}
 	}
 	t.publishLocked(o, held)

@@ -3,6 +3,7 @@ package locks
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
@@ -17,10 +18,13 @@ func (t *Table) Set(ctx context.Context, i cfs.Ino, l cfs.Lock, wait bool) error
 	o := t.ref(lockKey{i, l.Kind, l.Owner}, true)
 	defer t.unref(o)
 	wait = wait && l.Type != cfs.LockNone
-	for {
+	for waiting := false; ; waiting = true {
 		err := t.attempt(ctx, o, l)
 		if !wait || cfs.KindOf(err) != cfs.Locked {
 			return err
+		}
+		if !waiting {
+			defer t.countWaiter(o.file)()
 		}
 		if _, locked := t.held(o); len(locked) > 0 && l.Kind == cfs.LockFlock {
 			none := l
@@ -29,6 +33,10 @@ func (t *Table) Set(ctx context.Context, i cfs.Ino, l cfs.Lock, wait bool) error
 				return err
 			}
 			continue
+		}
+		// The leader finds deadlocks, and wakes waiters, only among the locks that it knows.
+		if err := t.giveUp(ctx, func() []*lockedFile { return []*lockedFile{o.file} }); err != nil {
+			return err
 		}
 		if err := t.await(ctx, i, l); err != nil {
 			return err
@@ -91,13 +99,23 @@ func (t *Table) Reclaim(ctx context.Context, i cfs.Ino, l cfs.Lock) error {
 
 // Get returns a lock that conflicts with l; see client.Client.GetLock.
 func (t *Table) Get(ctx context.Context, i cfs.Ino, l cfs.Lock) (cfs.Lock, error) {
+	if l.Kind == cfs.LockFlock {
+		l.Start, l.End = 0, cfs.MaxLockEnd
+	}
 	s := t.cfg.Session()
+	if found, certain := t.findLocal(s.ID, i, &l); certain {
+		return found, nil
+	}
 	a, err := t.cfg.Query(ctx, &cfs.Query{Kind: cfs.QueryLock, Ino: i, Session: s.ID, Lock: l})
 	if err != nil {
 		return cfs.Lock{}, err
 	}
 	if a.Lock.Session != s.ID {
 		a.Lock.PID = 0
+	}
+	// The leader does not see the locks under this session's lease.
+	if own, _ := t.findLocal(s.ID, i, &l); own.Type != cfs.LockNone && (a.Lock.Type == cfs.LockNone || own.Start < a.Lock.Start) {
+		return own, nil
 	}
 	return a.Lock, nil
 }
@@ -156,7 +174,7 @@ func (t *Table) apply(o *lockOwner, l cfs.Lock) error {
 	return t.send(o, cfs.Op{Kind: cfs.OpLock, Ino: o.ino, Lock: l})
 }
 
-// send commits a lock operation and records its result. The caller holds o.serial.
+// send grants a lock operation or commits it, and records its result. The caller holds o.serial.
 func (t *Table) send(o *lockOwner, op cfs.Op) error {
 	for l := op.Lock; ; {
 		s := t.cfg.Session()
@@ -168,25 +186,59 @@ func (t *Table) send(o *lockOwner, op cfs.Op) error {
 		case len(locked) == 0 && l.Type == cfs.LockNone:
 			return nil
 		}
-		t.publishBefore(o, &l)
-		err := t.cfg.Submit(t.ctx, s, op)
-		if errors.Is(err, cfs.NoSession) && t.cfg.Session() != s {
-			t.publishBefore(o, nil)
-			continue // any effect has ended with the session
-		}
-		switch cfs.KindOf(err) {
-		case cfs.KindOK:
-			t.record(o, s, &l)
-		case cfs.Timeout, cfs.Closed, cfs.Canceled, cfs.Unavailable:
-			if l.Type != cfs.LockNone {
-				t.record(o, s, &l) // the outcome is unknown
+		keep, decided, err := t.begin(s, o, &op)
+		if decided {
+			if t.cfg.Session() != s && errors.Is(err, cfs.NoSession) {
+				continue
 			}
+			return err
+		}
+		request := op
+		if keep {
+			request.Flags = cfs.LockKeep
+		}
+		t.publishBefore(o, &l)
+		res, err := t.cfg.Submit(t.ctx, s, request)
+		t.end(s, o, &request, res, err)
+		switch {
+		case errors.Is(err, cfs.NoLease) && !op.Exclusive: // The next round returns that lease.
+		case errors.Is(err, cfs.NoSession) && t.cfg.Session() != s: // Any effect has ended with it.
 		default:
-			t.publishBefore(o, nil)
+			if t.cfg.Session() != s {
+				t.cfg.Lost(s)
+			}
+			return err
 		}
-		if t.cfg.Session() != s {
-			t.cfg.Lost(s)
-		}
-		return err
 	}
+}
+
+// isUnknown reports whether a command that has failed with err may still have taken effect.
+func isUnknown(err error) bool {
+	k := cfs.KindOf(err)
+	return k == cfs.Timeout || k == cfs.Closed || k == cfs.Canceled || k == cfs.Unavailable
+}
+
+// end records the outcome of a request that begin has admitted.
+func (t *Table) end(s *session.Session, o *lockOwner, op *cfs.Op, res []cfs.Result, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err == nil || isUnknown(err) && op.Lock.Type != cfs.LockNone {
+		t.recordLocked(o, s, &op.Lock)
+	} else {
+		t.publishLocked(o, o.locked)
+	}
+	f, keep := o.file, op.Flags&cfs.LockKeep != 0
+	f.doubtful = f.doubtful || isUnknown(err)
+	if keep {
+		f.endChange()
+	} else {
+		f.requests--
+	}
+	switch {
+	case keep && err == nil && res[0].Session == s.ID:
+		f.session, f.lease, f.used = s.ID, f.strongest(s.ID), time.Now()
+	case keep && isUnknown(err), errors.Is(err, cfs.NoLease) && !op.Exclusive:
+		f.session, f.owed = s.ID, true
+	}
+	t.leases.settle(f)
 }

@@ -14,10 +14,12 @@ import (
 // Config connects a Table to its client.
 type Config struct {
 	Session func() *session.Session // returns the current one
-	Submit  func(context.Context, *session.Session, ...cfs.Op) error
+	Submit  func(context.Context, *session.Session, ...cfs.Op) ([]cfs.Result, error)
 	Query   func(context.Context, *cfs.Query) (*cfs.Answer, error)
 	Wait    func(context.Context, cfs.Ino, cfs.Lock) error // see session.Manager.WaitLock
 	Flush   func(context.Context, cfs.Ino) error           // commits a file's dirty data
+	// Grantable returns the strongest type of lock that the client may now grant under a lease.
+	Grantable func(cfs.Ino) cfs.LockType
 	// called if a session expires during a request
 	Lost   func(*session.Session)
 	Go     func(func()) // starts a goroutine
@@ -33,6 +35,7 @@ type Table struct {
 
 	mu       sync.Mutex
 	owners   map[lockKey]*lockOwner
+	leases   leases
 	recorder Recorder // nil if there is none
 }
 
@@ -45,6 +48,7 @@ type lockKey struct {
 
 type lockOwner struct {
 	lockKey
+	file *lockedFile
 	// serial orders the owner's commands, so that a canceled one is undone before the next.
 	serial ctxsync.Mutex
 
@@ -56,12 +60,19 @@ type lockOwner struct {
 
 // New returns a Table with the result of an earlier Save, if any. Its requests fail once ctx ends.
 func New(ctx context.Context, cfg Config, saved []Saved) *Table {
-	t := &Table{ctx: ctx, cfg: cfg, owners: map[lockKey]*lockOwner{}, waits: make(chan struct{}, MaxWaits)}
+	t := &Table{ctx: ctx, cfg: cfg, owners: map[lockKey]*lockOwner{}, waits: make(chan struct{}, MaxWaits), leases: newLeases()}
 	for _, l := range saved {
-		k := lockKey{l.Ino, l.Kind, l.Owner}
-		t.owners[k] = &lockOwner{lockKey: k, serial: ctxsync.NewMutex(), session: l.Session, locked: l.Ranges}
+		o := t.addOwnerLocked(lockKey{l.Ino, l.Kind, l.Owner})
+		o.session, o.locked = l.Session, l.Ranges
+		o.file.doubtful = true // The earlier process may have had a request without an outcome.
 	}
 	return t
+}
+
+func (t *Table) addOwnerLocked(k lockKey) *lockOwner {
+	o := &lockOwner{lockKey: k, file: t.leases.file(fileKey{k.ino, k.kind}), serial: ctxsync.NewMutex()}
+	t.owners[k], o.file.owners[k.owner] = o, o
+	return o
 }
 
 // ref returns an owner with a reference, or nil if it is absent and create is false.
@@ -73,8 +84,7 @@ func (t *Table) ref(k lockKey, create bool) *lockOwner {
 		if !create {
 			return nil
 		}
-		o = &lockOwner{lockKey: k, serial: ctxsync.NewMutex()}
-		t.owners[k] = o
+		o = t.addOwnerLocked(k)
 	}
 	o.refs++
 	return o
@@ -85,6 +95,8 @@ func (t *Table) unref(o *lockOwner) {
 	defer t.mu.Unlock()
 	if o.refs--; o.refs == 0 && len(o.locked) == 0 {
 		delete(t.owners, o.lockKey)
+		delete(o.file.owners, o.owner)
+		t.leases.settle(o.file)
 	}
 }
 
@@ -95,10 +107,8 @@ func (t *Table) held(o *lockOwner) (in cfs.SessionID, locked lockedRanges) {
 	return o.session, o.locked
 }
 
-// record records that a lock was set, or may have been.
-func (t *Table) record(o *lockOwner, s *session.Session, l *cfs.Lock) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+// recordLocked records that a lock was set, or may have been.
+func (t *Table) recordLocked(o *lockOwner, s *session.Session, l *cfs.Lock) {
 	if len(o.locked) == 0 {
 		o.session = s.ID
 	}
@@ -125,7 +135,7 @@ func (t *Table) HeldIn(s *session.Session) (inodes []cfs.Ino) {
 	return inodes
 }
 
-// InUse reports whether a lock request is in progress, or is being undone.
+// InUse reports whether a lock request is in progress or is being undone, or a lease is left.
 func (t *Table) InUse() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -134,7 +144,7 @@ func (t *Table) InUse() bool {
 			return true
 		}
 	}
-	return false
+	return len(t.leases.held) > 0
 }
 
 // Saved has the locks of one owner on one inode. Newer releases decode it, so its field names are

@@ -27,12 +27,13 @@ func (r *recorder) table(t *testing.T, saved []Saved) *Table {
 			r.calls = append(r.calls, "flush")
 			return nil
 		},
-		Submit: func(_ context.Context, _ *session.Session, ops ...cfs.Op) error {
+		Submit: func(_ context.Context, _ *session.Session, ops ...cfs.Op) ([]cfs.Result, error) {
 			l := ops[0].Lock
 			r.calls = append(r.calls, fmt.Sprintf("%c%d-%d", "URW"[l.Type], l.Start, l.End))
 			time.Sleep(time.Second)
-			return nil
+			return nil, nil
 		},
+		Grantable: func(cfs.Ino) cfs.LockType { return cfs.LockNone },
 	}, saved)
 }
 

@@ -70,8 +70,10 @@ func (c *Cache) ApplyCommitted(op *cfs.Op, r *cfs.Result, g Grant, leaseGen uint
 		}
 	}
 	switch op.Kind {
-	case cfs.OpCreate:
-		name(op.Dir, op.Name, r.Attr.Ino, r.Dir.Gen)
+	case cfs.OpCreate, cfs.OpLink:
+		if op.Name != "" {
+			name(op.Dir, op.Name, r.Attr.Ino, r.Dir.Gen)
+		}
 	case cfs.OpUnlink, cfs.OpRmdir:
 		name(op.Dir, op.Name, 0, r.Dir.Gen)
 	case cfs.OpRename: // an earlier result may have cached them again

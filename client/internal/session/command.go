@@ -178,7 +178,7 @@ var opNames = map[cfs.OpKind]string{
 	cfs.OpCreate: "create", cfs.OpLink: "link", cfs.OpUnlink: "unlink", cfs.OpRmdir: "rmdir", cfs.OpRename: "rename",
 	cfs.OpSetAttr: "set attributes", cfs.OpSetXattr: "set xattr", cfs.OpRemoveXattr: "remove xattr",
 	cfs.OpWrite: "commit extents", cfs.OpSwap: "swap extents", cfs.OpRelease: "release", cfs.OpSurrender: "return exclusive lease",
-	cfs.OpLock: "lock", cfs.OpRelocate: "relocate extents",
+	cfs.OpLock: "lock", cfs.OpRelocate: "relocate extents", cfs.OpAcquireFile: "acquire exclusive lease",
 }
 
 // OpName names operation i of a command for an error message.
