@@ -59,6 +59,10 @@ type leases interface {
 	Shared(ino cfs.Ino) bool
 	// SharedWithWriter reports whether another client may have the file open for writing.
 	SharedWithWriter(ino cfs.Ino) bool
+	// CachesPages reports whether a new handle should use the page cache.
+	CachesPages(ino cfs.Ino) bool
+	// LeasedPages reports whether the content is leased without the attributes.
+	LeasedPages(ino cfs.Ino) bool
 	// HasSetID is cheaper than GetAttr while other clients write to the file.
 	HasSetID(ctx context.Context, ino cfs.Ino) (bool, error)
 	LeasedAttr(ino cfs.Ino) (cfs.Attr, client.Lease)
@@ -172,11 +176,11 @@ func (c clientInodes) OpenDir(ino cfs.Ino) directory { return c.OpenDirStream(in
 // clientCopier copies between the client's files.
 type clientCopier struct{}
 
-// CopyRange copies by reference; see copier.
+// CopyRange copies by reference; see copier. After cfs.Unsupported the kernel reads and writes.
 func (clientCopier) CopyRange(ctx context.Context, src, dst file, srcOff, dstOff, n uint64, mask cfs.SetMask) (uint64, error) {
 	from, ok := src.(*client.File)
 	to, ok2 := dst.(*client.File)
-	if !ok || !ok2 {
+	if !ok || !ok2 || from.CopiesByValue(ctx, to) {
 		return 0, cfs.E("copy range", cfs.Unsupported, nil)
 	}
 	return from.CopyRange(ctx, to, srcOff, dstOff, n, mask)

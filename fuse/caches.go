@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/notify"
 	"github.com/claudefs/claudefs/internal/planted"
 	"github.com/claudefs/claudefs/perm"
@@ -50,6 +49,7 @@ type caches struct {
 	born      time.Time
 
 	pages      pageIO
+	flusher    flusher
 	forgetting chan struct{}
 	fs         *fileSystem
 
@@ -72,7 +72,7 @@ const (
 var tellNamed = [tellEnd]string{"inode", "names", "all", "size"}
 
 func newCaches(fs *fileSystem) *caches {
-	return &caches{fs: fs, entries: newEntryCache(), born: time.Now(), forgetting: make(chan struct{}, maxForgetting)}
+	return &caches{fs: fs, flusher: noFlusher{}, entries: newEntryCache(), born: time.Now(), forgetting: make(chan struct{}, maxForgetting)}
 }
 
 func (k *caches) now() uint64 { return uint64(time.Since(k.born)) }
@@ -138,16 +138,43 @@ func (k *caches) ForgetInode(i cfs.Ino) {
 	k.privs.invalidate(i)
 	k.recalled.swap(i, k.now())
 	k.fs.sizer.views.get(i).recalled()
+	k.unlessPaused(func() { k.forgetInode(i) }, i)
+}
+
+// ForgetAttrs implements client.ContentObserver.
+func (k *caches) ForgetAttrs(i cfs.Ino) {
+	k.privs.invalidate(i)
+	k.awaitProtected(i)
+	if !planted.Is(planted.AttrsKept) {
+		k.tell(tellInode, k.fs.kernel.InvalidateInode(i, -1, 0))
+	}
+}
+
+// WriteBack implements client.ContentObserver.
+func (k *caches) WriteBack(i cfs.Ino) {
+	k.unlessPaused(func() { k.tell(tellInode, k.writeBackMappings(i)) }, i)
+}
+
+// Advance implements client.ContentObserver.
+func (k *caches) Advance(i cfs.Ino, from, to uint64) { k.fs.pageCache.advance(i, from, to) }
+
+// unlessPaused calls notify, which may wait for the pages of an inode, on another goroutine. It waits
+// for that, except during a pause, or until dropAroundWrites has done the same.
+func (k *caches) unlessPaused(notify func(), i cfs.Ino) {
 	pausing, done := k.pausing.Next(), make(chan struct{})
 	go func() {
 		defer close(done)
-		k.forgetInode(i)
+		notify()
 	}()
-	if !k.paused.Load() {
-		select {
-		case <-done:
-		case <-pausing:
-		}
+	if k.paused.Load() {
+		return
+	}
+	dropped, stop := k.dropAroundWrites(i)
+	defer stop()
+	select {
+	case <-done:
+	case <-dropped:
+	case <-pausing:
 	}
 }
 
@@ -202,7 +229,7 @@ func (k *caches) dropInode(i cfs.Ino) error {
 // change, but a mapping would not.
 func (k *caches) pagesFilled(i cfs.Ino) {
 	k.fs.sizer.views.get(i).filled()
-	if k.mayBeChanging(i) && k.fs.mark(i) == 0 {
+	if k.mayBeChanging(i) && k.fs.mark(i) == 0 && !k.fs.LeasedPages(i) {
 		k.dropSoon(i)
 	}
 }
@@ -319,7 +346,7 @@ func (k *caches) tell(what tell, err error) {
 	}
 }
 
-var _ client.EntryObserver = (*caches)(nil)
+var _ observer = (*caches)(nil)
 
 const (
 	recentShards = 16

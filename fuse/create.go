@@ -75,8 +75,8 @@ func (fs *fileSystem) openCreated(r *request, k entryKey, f file, a *cfs.Attr, f
 	} else {
 		fs.setMode(h, fs.pass.OpenNew(r, &h.pass, a, f, h.flags), &out.OpenOut)
 	}
-	v := fileVersion{a.Gen, fs.mark(a.Ino)}
-	fs.pageCache.validate(h, v, false)
+	v := fileVersion{a.ContentVersion(), fs.mark(a.Ino)}
+	fs.pageCache.validate(h.ino, v, false)
 	fs.pageCache.confirm(a.Ino, v) // A new file has no pages.
 	h.view.trust()
 	h.view.opened(a, v)

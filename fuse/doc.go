@@ -9,6 +9,7 @@
 //	internal/kernel       the /dev/fuse and io_uring transports, and notifications
 //	internal/passthrough  files that the kernel reads and writes in the cache directory
 //	internal/handover     the state that a new daemon takes over, or recovers after a crash
+//	internal/pageflush    the helper process that writes back mappings
 //	filecache             the cache directory itself
 //
 // # Node IDs
@@ -32,7 +33,8 @@
 //
 // The writeback cache is off: a write(2) reaches the client before it returns. A store to a mapping
 // reaches it at msync, through the kernel's flusher, or when a recall drops the page. Appending
-// handles, and new handles of a write-shared file, bypass the page cache (iomode.go).
+// handles, and new handles of a shared file that is being written, bypass the page cache
+// (iomode.go).
 //
 // # Permissions
 //
@@ -47,7 +49,7 @@
 // Data is durable when fsync(2) returns, or close(2) with Options.CommitOnClose. docs/dev/client.md
 // has the rules for the other calls.
 //
-// The cluster holds all locks, except those of flock(2) on a directory, which the kernel does not
+// The client handles all locks, except those of flock(2) on a directory, which the kernel does not
 // report. FLUSH releases a process's fcntl locks, so read-only handles need it too. RELEASE
 // releases flock and OFD locks. The kernel does not mark OFD locks, so a cycle of waits for them
 // fails with EDEADLK, unlike on a local file system. As with NFS, dirty data is committed before a

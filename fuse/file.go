@@ -106,7 +106,11 @@ func (fs *fileSystem) install(r *request, ino cfs.Ino, f file, flags uint32, out
 func (fs *fileSystem) countHandle(h *openFile, by int) {
 	fs.metrics.open.Add(float64(by))
 	fs.pageCache.countHandle(h.ino, by)
-	if v := fs.sizer.views.ref(h.ino, by); by > 0 {
+	v := fs.sizer.views.ref(h.ino, by)
+	if h.canStore() {
+		v.update(func() { v.storers += by })
+	}
+	if by > 0 {
 		h.view = v
 		v.setMode(h.mode)
 	}
@@ -124,6 +128,10 @@ func (fs *fileSystem) abandon(r *request, h *openFile, err error) error {
 // Open opens a file, and truncates it if the flags have O_TRUNC.
 func (fs *fileSystem) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
 	r := fs.begin(opOpen, cancel, &in.InHeader)
+	if fs.caches.flusher.Owns(in.Pid) {
+		out.Fh, out.OpenFlags = flusherHandle, gofuse.FOPEN_KEEP_CACHE|gofuse.FOPEN_DIRECT_IO|gofuse.FOPEN_NOFLUSH
+		return r.end(nil)
+	}
 	if err := fs.rechecker.checkOpen(r, in.Flags); err != nil {
 		return r.end(err)
 	}
@@ -148,7 +156,7 @@ func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) e
 	}
 	var mode kernel.IOMode
 	if fs.pass == nil {
-		mode = fs.unpinned(ino, h.flags)
+		mode = fs.unpinned(ino, in.Flags)
 	} else {
 		mode, err = fs.pass.Open(r, &h.pass, ino, f, in.Flags)
 	}
@@ -161,6 +169,9 @@ func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) e
 		return gone(fs.abandon(r, h, err))
 	}
 	fs.setMode(h, mode, out)
+	if h.canStore() && h.mode == kernel.IOCached && !h.fresh {
+		fs.caches.flusher.Prepare()
+	}
 	if !h.needsFlush() {
 		out.OpenFlags |= gofuse.FOPEN_NOFLUSH
 	}
@@ -235,8 +246,8 @@ func (fs *fileSystem) validatePages(r *request, h *openFile) (cfs.Attr, fileVers
 		fs.pageCache.invalidate(h.ino)
 	}
 	leased, lease := fs.LeasedAttr(h.ino)
-	v := fileVersion{a.Gen, lease.Mark}
-	return a, v, fs.pageCache.validate(h, v, lease.TTL > 0 && leased.Gen == a.Gen) && !fs.caches.arePassed(h.ino)
+	v := fileVersion{a.ContentVersion(), lease.Mark}
+	return a, v, fs.pageCache.validate(h.ino, v, lease.TTL > 0 && leased.Gen == a.Gen) && !fs.caches.arePassed(h.ino)
 }
 
 // distrust has the next open drop the kernel's pages of a file whose writes have
@@ -326,7 +337,14 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 	if h.usesPages(in.Flags) {
 		fs.caches.pages.begin(h.ino)
 		defer fs.caches.pages.end(h.ino)
-		h.view.filled()
+		if in.WriteFlags&gofuse.WRITE_CACHE == 0 {
+			defer fs.caches.beginWrite(r, h, in.Offset, len(data))()
+		} else {
+			h.view.filled()
+		}
+	}
+	if h.usesPages(in.Flags) || in.WriteFlags&gofuse.WRITE_CACHE != 0 {
+		fs.pageCache.noteWrite(h.ino)
 	}
 	r.origin = client.Origin{Opened: h.opened, Deferred: in.WriteFlags&gofuse.WRITE_CACHE != 0}
 	if r.origin.Deferred {
@@ -392,6 +410,9 @@ func (h *openFile) needsFlush() bool { return !h.ino.IsSnapshot() || h.pass.Want
 // Flush is a close(2) of one of the descriptors of a handle: it ends all fcntl locks that
 // its process has of the file, which is why handles for reading are flushed too.
 func (fs *fileSystem) Flush(cancel <-chan struct{}, in *gofuse.FlushIn) gofuse.Status {
+	if in.Fh == flusherHandle {
+		return gofuse.OK
+	}
 	r := fs.begin(opFlush, cancel, &in.InHeader)
 	h, err := fs.handle(in.Fh)
 	if err == nil && h.writes() {
@@ -419,6 +440,9 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *gofuse.FlushIn) gofuse.S
 // Fsync makes the file durable; fdatasync(2) is no cheaper, since the data is
 // found through the metadata.
 func (fs *fileSystem) Fsync(cancel <-chan struct{}, in *gofuse.FsyncIn) gofuse.Status {
+	if in.Fh == flusherHandle {
+		return gofuse.OK
+	}
 	r := fs.begin(opFsync, cancel, &in.InHeader)
 	h, err := fs.handle(in.Fh)
 	if err == nil {
@@ -437,6 +461,9 @@ func (fs *fileSystem) Fsync(cancel <-chan struct{}, in *gofuse.FsyncIn) gofuse.S
 // Release is the last close of a handle. Nobody waits for it, and nothing but
 // the end of the mount interrupts it.
 func (fs *fileSystem) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
+	if in.Fh == flusherHandle {
+		return
+	}
 	r := fs.begin(opRelease, nil, &in.InHeader)
 	h, ok := fs.files.remove(in.Fh)
 	if !ok {

@@ -1,6 +1,8 @@
 package fuse
 
 import (
+	"errors"
+	"math"
 	"syscall"
 
 	"golang.org/x/time/rate"
@@ -17,12 +19,50 @@ func (fs *fileSystem) writeBackForLock(r *request, h *openFile, to cfs.LockType)
 	if h.mode.Backed() {
 		return h.pass.PushForLock(r)
 	}
-	// The daemon can force a write-back only by dropping the pages. If no other mount has the file
-	// open, they stay: its open would drop them.
+	// If no other mount has the file open, its open will ask for them.
 	if to == cfs.LockWrite || fs.kernel == nil || !fs.Shared(h.ino) {
 		return nil
 	}
-	return fs.caches.dropInode(h.ino)
+	return fs.caches.writeBackMappings(h.ino)
+}
+
+// flusher makes the kernel write back the pages of a file, without dropping them. See package
+// pageflush.
+type flusher interface {
+	Prepare()
+	Flush(node uint64) error
+	Owns(tid uint32) bool
+	Close()
+}
+
+// noFlusher is the flusher of a mount that has none.
+type noFlusher struct{}
+
+func (noFlusher) Prepare()           {}
+func (noFlusher) Flush(uint64) error { return errors.ErrUnsupported }
+func (noFlusher) Owns(uint32) bool   { return false }
+func (noFlusher) Close()             {}
+
+// modelFlusher serves a model of the kernel, which has no writable mappings.
+type modelFlusher struct{ noFlusher }
+
+func (modelFlusher) Flush(uint64) error { return nil }
+
+// flusherHandle is the number of every handle that the flusher opens. No other handle has it.
+const flusherHandle = math.MaxUint64
+
+// writeBackMappings gives the client the stores through mappings of a file. If the flusher cannot,
+// it drops the pages, which is the only way that a notification has.
+func (k *caches) writeBackMappings(i cfs.Ino) error {
+	var mappable, backed bool
+	v := k.fs.sizer.views.get(i)
+	if v.update(func() { mappable, backed = v.storers > 0, v.backed }); !mappable {
+		return nil
+	}
+	if !backed && k.flusher.Flush(uint64(i)) == nil {
+		return nil
+	}
+	return k.dropInode(i)
 }
 
 // mappingWarnings limits warnings to one for each file. After the first mappingWarningBurst, it

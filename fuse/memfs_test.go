@@ -799,3 +799,7 @@ func (m *memFS) SyncAll(ctx context.Context) error {
 func (*memFS) SpaceLow() bool { return false }
 
 func (*memFS) HasQuota(context.Context, cfs.Ino) bool { return false }
+
+func (m *memFS) CachesPages(ino cfs.Ino) bool { return !m.Shared(ino) }
+
+func (m *memFS) LeasedPages(cfs.Ino) bool { return false }

@@ -21,6 +21,7 @@ import (
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/filecache"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
+	"github.com/claudefs/claudefs/fuse/internal/pageflush"
 	"github.com/claudefs/claudefs/internal/fusehost"
 	"github.com/claudefs/claudefs/internal/mountinfo"
 )
@@ -190,6 +191,9 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 	}
 	s.fs.owners, s.fs.strict, s.fs.liveInodes = owners{cfg.UID, cfg.GID}, cfg.Strict, cfg.LiveInodes
 	s.fs.commitOnClose, s.fs.idmap = cfg.CommitOnClose, cfg.IDMap
+	if os.Geteuid() == 0 {
+		s.fs.caches.flusher = pageflush.New(func() (point, dev string) { return s.point, s.dev }, s.log)
+	}
 	s.fs.timeoutNS.Store(int64(cfg.Timeout))
 	if cfg.Client != nil {
 		s.fs.traces, s.fs.users = cfg.Client.Traces(), cfg.Client.Stats().Users()
@@ -408,7 +412,7 @@ func Simulate(cfg Config, k fusehost.Kernel) error {
 		return err
 	}
 	fs := s.fs
-	fs.threads, fs.foreignProc = k, false
+	fs.threads, fs.foreignProc, fs.caches.flusher = k, false, modelFlusher{}
 	fs.Connect(kernel.ModelConn(k, cfg.Root))
 	k.Connect(fs, func() { close(fs.stop) })
 	return nil

@@ -12,7 +12,7 @@ const memoryPerCachedFile = 8 << 10
 
 // fileVersion identifies a file's content.
 type fileVersion struct {
-	gen  uint64
+	gen  uint64 // see cfs.Attr.ContentVersion
 	mark uint64 // of the lease, or 0; it does not change with this mount's own writes
 }
 
@@ -63,15 +63,15 @@ func (c *pageCache) countHandle(ino cfs.Ino, by int) {
 	}
 }
 
-// validate reports whether the pages of a handle's file are those of version now. If not, the
+// validate reports whether the pages of a file are those of version now. If not, the
 // caller drops them and calls confirm. leased is set if the next change is certain to be recalled.
-func (c *pageCache) validate(h *openFile, now fileVersion, leased bool) bool {
-	s := c.lock(h.ino)
+func (c *pageCache) validate(ino cfs.Ino, now fileVersion, leased bool) bool {
+	s := c.lock(ino)
 	defer s.Unlock()
-	p, known := s.files[h.ino]
+	p, known := s.files[ino]
 	valid := known && !p.stale && (p.gen == now.gen || now.mark != 0 && p.mark == now.mark)
 	if p.recalled {
-		valid = valid && leased && p.gen == now.gen
+		valid = valid && leased && p.gen == now.gen && !p.written
 	}
 	if !known && len(s.files) >= c.maxPerShard {
 		for victim := range s.files {
@@ -79,8 +79,8 @@ func (c *pageCache) validate(h *openFile, now fileVersion, leased bool) bool {
 			break
 		}
 	}
-	written := h.writes() || p.written && (valid || s.handles[h.ino] > 1)
-	s.files[h.ino] = cachedPages{fileVersion: now, stale: !valid, written: written}
+	written := p.written && (valid || s.handles[ino] > 1)
+	s.files[ino] = cachedPages{fileVersion: now, stale: !valid, written: written}
 	return valid
 }
 
@@ -94,6 +94,27 @@ func (c *pageCache) confirm(ino cfs.Ino, v fileVersion) {
 	}
 }
 
+// noteWrite records that the pages of a file hold a write.
+func (c *pageCache) noteWrite(ino cfs.Ino) {
+	s := c.lock(ino)
+	defer s.Unlock()
+	if p, known := s.files[ino]; known && !p.written {
+		p.written = true
+		s.files[ino] = p
+	}
+}
+
+// advance records that this mount's committed writes, which the pages already hold, lead from one
+// version to another.
+func (c *pageCache) advance(ino cfs.Ino, from, to uint64) {
+	s := c.lock(ino)
+	defer s.Unlock()
+	if p, known := s.files[ino]; known && from <= p.gen && p.gen <= to {
+		p.gen, p.written = to, p.written && s.handles[ino] > 0
+		s.files[ino] = p
+	}
+}
+
 // deferRecall reports whether a file's pages may stay until its next open validates them.
 func (c *pageCache) deferRecall(ino cfs.Ino) bool {
 	s := c.lock(ino)
@@ -102,7 +123,7 @@ func (c *pageCache) deferRecall(ino cfs.Ino) bool {
 	if !known || s.handles[ino] > 0 {
 		return false
 	}
-	p.recalled, p.stale = true, p.stale || p.written
+	p.recalled = true
 	s.files[ino] = p
 	return true
 }

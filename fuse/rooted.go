@@ -114,6 +114,12 @@ func (r rooted) LeasedAttr(ino cfs.Ino) (cfs.Attr, client.Lease) {
 // Shared is that of leases.
 func (r rooted) Shared(ino cfs.Ino) bool { return r.b.leases.Shared(r.in(ino)) }
 
+// CachesPages implements leases.
+func (r rooted) CachesPages(ino cfs.Ino) bool { return r.b.CachesPages(r.in(ino)) }
+
+// LeasedPages implements leases.
+func (r rooted) LeasedPages(ino cfs.Ino) bool { return r.b.LeasedPages(r.in(ino)) }
+
 // HasSetID implements leases.
 func (r rooted) HasSetID(ctx context.Context, ino cfs.Ino) (bool, error) {
 	return r.b.HasSetID(ctx, r.in(ino))
@@ -138,6 +144,7 @@ func (r rooted) LeasedName(dir cfs.Ino, name string) (cfs.Ino, time.Duration) {
 // observer is the state that a mount keeps above its client.
 type observer interface {
 	client.EntryObserver
+	client.ContentObserver
 	client.Drainer
 }
 

@@ -92,7 +92,7 @@ func (s *sizer) guardReply(a *cfs.Attr) {
 		return
 	}
 	v, exposes := s.views.get(a.Ino), false
-	now := contentVersion{fileVersion{a.Gen, s.fs.mark(a.Ino)}, a.Size}
+	now := contentVersion{fileVersion{a.ContentVersion(), s.fs.mark(a.Ino)}, a.Size}
 	v.update(func() {
 		exposes = v.keepsAccessLocked(a) && a.Size > v.floor && a.Size >= v.ceiling && v.hasOutdatedPagesLocked(now)
 	})
@@ -113,7 +113,7 @@ func (s *sizer) sync(r *request, ino cfs.Ino) {
 
 // prepare reports whether the kernel needs a notification.
 func (u *sizeUpdate) prepare(r *request, a *cfs.Attr, use sizeUse) bool {
-	u.content = contentVersion{fileVersion{a.Gen, u.fs.mark(u.ino)}, a.Size}
+	u.content = contentVersion{fileVersion{a.ContentVersion(), u.fs.mark(u.ino)}, a.Size}
 	v := u.view
 	v.mu.Lock()
 	defer v.mu.Unlock()

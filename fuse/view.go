@@ -19,6 +19,9 @@ type view struct {
 
 	mu     sync.Mutex
 	backed bool // a handle has used passthrough
+	// storers counts the handles that allow a shared writable mapping.
+	storers int
+	write   cachedWrite
 
 	// The file may have changed on another mount if recalls is greater than synced.
 	recalls, synced uint64

@@ -20,7 +20,7 @@ type Key struct {
 
 // KeyOf is the key of an inode's content, if nothing that was written to it is uncommitted.
 func KeyOf(a *cfs.Attr) Key {
-	return Key{Ino: a.Ino, Gen: a.Gen, BornNS: a.BtimeNS, WrittenNS: a.MtimeNS, SizeBytes: a.Size}
+	return Key{Ino: a.Ino, Gen: a.ContentVersion(), BornNS: a.BtimeNS, WrittenNS: a.MtimeNS, SizeBytes: a.Size}
 }
 
 // keyFields is how many numbers a name has.

@@ -210,7 +210,7 @@ func (m *Manager) enterReader(r Request, ino cfs.Ino, flags uint32) (use, cfs.At
 	case err != nil:
 		outcome = Failed
 	case outcome != Passed:
-	case mode == kernel.IOShared:
+	case mode == kernel.IOShared || m.cfg.Rights.Shared(ino):
 		outcome = Shared
 	case n.cached > 0 || n.changes != changes:
 		outcome = PagesInUse

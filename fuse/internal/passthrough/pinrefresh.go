@@ -30,7 +30,7 @@ func (p *pin) current(ctx context.Context) (version, bool, error) {
 	if err != nil {
 		return version{}, false, err
 	}
-	v := version{gen: a.Gen, sizeBytes: a.Size}
+	v := version{gen: a.ContentVersion(), sizeBytes: a.Size}
 	if leased, lease := p.m.cfg.Rights.LeasedAttr(p.ino); leased.Gen == a.Gen {
 		v.mark = lease.Mark
 	}

@@ -1,0 +1,80 @@
+package pageflush
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"sync"
+
+	"golang.org/x/sys/unix"
+)
+
+// helperName is argv[0] of the helper. The mount point and its device number follow.
+const helperName = "cfs-pageflush"
+
+// message is a request for a node, or the reply with its errno.
+type message struct{ ID, Value uint64 }
+
+// handleType is FILEID_INO64_GEN, the type of FUSE's file handles.
+const handleType = 0x81
+
+func init() {
+	if len(os.Args) == 3 && os.Args[0] == helperName {
+		signal.Ignore(unix.SIGHUP, unix.SIGINT, unix.SIGTERM) // They are meant for the daemon.
+		serve(os.Stdin, os.Stdout, func(node uint64) error { return flush(os.Args[1], os.Args[2], node) })
+		os.Exit(0)
+	}
+}
+
+// serve answers requests concurrently, until the input ends.
+func serve(in io.Reader, out io.Writer, flush func(node uint64) error) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for {
+		var m message
+		if binary.Read(in, binary.NativeEndian, &m) != nil {
+			return
+		}
+		wg.Go(func() {
+			var errno unix.Errno
+			if err := flush(m.Value); err != nil && !errors.As(err, &errno) {
+				errno = unix.EIO
+			}
+			// A pipe keeps so small a write whole. It fails only if the daemon is gone.
+			_ = binary.Write(out, binary.NativeEndian, message{m.ID, uint64(errno)})
+		})
+	}
+}
+
+// flush writes back a node of the mount with the given device number.
+func flush(point, dev string, node uint64) error {
+	at, err := unix.Open(point, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(at)
+	var st unix.Statx_t
+	if err := unix.Statx(at, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, 0, &st); err != nil {
+		return err
+	}
+	if fmt.Sprintf("%d:%d", st.Dev_major, st.Dev_minor) != dev { // It was detached, moved or covered.
+		return unix.EXDEV
+	}
+	root, err := unix.Openat(at, ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(root)
+	handle := make([]byte, 12) // the halves of the node ID, and generation 0
+	binary.NativeEndian.PutUint32(handle, uint32(node>>32))
+	binary.NativeEndian.PutUint32(handle[4:], uint32(node))
+	fd, err := unix.OpenByHandleAt(root, unix.NewFileHandle(handleType, handle), unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	return unix.Fdatasync(fd)
+}
