@@ -17,6 +17,7 @@ const (
 	repackedFile  = "found a repacked file"
 
 	queuedInSharedDir = "queued a change in a shared directory"
+	leasedOldFiles    = "leased existing files in a batch"
 	raisedLevel       = "raised the level under load"
 	mappingFollowed   = "a mapping followed another mount's write"
 	readLargeFile     = "read a file of several stripes"
@@ -55,6 +56,7 @@ var rarePaths = []string{
 	packedFile,
 	repackedFile,
 	queuedInSharedDir,
+	leasedOldFiles,
 	auditedStripe,
 	raisedLevel,
 	mappingFollowed,

@@ -36,6 +36,7 @@ var workloads = map[string]workload{
 	"scramble":         startScramble,
 	"races":            startRaces,
 	"permissions":      startPermissions,
+	"batches":          startBatches,
 	"publish":          startPublish,
 	"order":            startOrder,
 	"ranges":           startRanges,
