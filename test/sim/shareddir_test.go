@@ -208,8 +208,9 @@ func (s *site) measurePhase(mounts []*mount, dir cfs.Ino, files int, p dirPhase)
 
 // Time slices beat the direct changes of a few mounts. Those run in parallel, and a simulated
 // leader is never short of CPU time, so with 32 mounts they are faster, and share the log's syncs.
-// The counts include the direct changes before the first slice. The mount that made the last change
-// of a phase may load the listing in the next, which costs one recall for each file.
+// The limits allow for the direct changes of two measurements of the baseline, since late members
+// start another. The mount that made the last change of a phase may load the listing in the next,
+// which costs one recall for each file.
 func TestSharedDirectoryCost(t *testing.T) {
 	testkit.Slow(t)
 	testkit.Bulk(t)
@@ -218,9 +219,9 @@ func TestSharedDirectoryCost(t *testing.T) {
 		limit         dirCost
 	}{
 		{2, 1000, dirCost{0.2, 0.2, 2, 1, 400 * time.Millisecond}},
-		{5, 500, dirCost{0.3, 0.2, 2, 1.5, 500 * time.Millisecond}},
-		{8, 400, dirCost{0.3, 0.2, 2, 1.5, 600 * time.Millisecond}},
-		{32, 40, dirCost{2.05, 0.3, 2, 8, 400 * time.Millisecond}},
+		{5, 500, dirCost{0.4, 0.2, 2, 2.5, 500 * time.Millisecond}},
+		{8, 400, dirCost{0.4, 0.2, 2, 2.5, 600 * time.Millisecond}},
+		{32, 40, dirCost{2.05, 0.35, 2, 9, 400 * time.Millisecond}},
 	} {
 		t.Run(fmt.Sprint(c.mounts), func(t *testing.T) {
 			simulate(t, sharedDirPlan(c.mounts), func(r *run) {
