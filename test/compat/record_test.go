@@ -68,6 +68,7 @@ func TestRecord(t *testing.T) {
 			exerciseReplication(t, sites, a, m)
 		}
 		exerciseSuspension(t, m)
+		exerciseDelegations(t, c, m)
 		exerciseScale(t, c)
 		must(t, c.Stop(ctx))
 		extendCertificates(t, dir, ca)
