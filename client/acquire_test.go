@@ -217,19 +217,20 @@ func TestBusyClientsBatchChangesInOneDirectory(t *testing.T) {
 		dir := cl.existing(t, "shared", cfs.ModeDir|0o777)
 		clients := []*client.Client{cl.mount(t, writeBehind), cl.mount(t, writeBehind)}
 		_, commands := cl.countCommands()
+		cl.afterCommand.set(func(*cfs.Command) bool { // Commits take time.
+			time.Sleep(5 * time.Millisecond)
+			return false
+		})
 		var wg sync.WaitGroup
 		for rank, c := range clients {
 			wg.Go(func() {
 				for i := range files {
-					name, before := fmt.Sprint(rank, "-", i), commands()
+					name := fmt.Sprint(rank, "-", i)
 					_, errDir := c.GetAttr(ctx, dir)
 					_, errLookup := c.Lookup(ctx, dir, name)
 					_, err := c.Create(unclaimed(t), cfs.Cred{}, dir, name, cfs.ModeRegular|0o644, 0, "", true)
 					if errDir != nil || !errors.Is(errLookup, cfs.NotFound) || err != nil {
 						t.Errorf("%s: %v, %v, %v", name, errDir, errLookup, err)
-					}
-					if commands() > before { // as if commits took time
-						time.Sleep(5 * time.Millisecond)
 					}
 					time.Sleep(500 * time.Microsecond)
 				}
