@@ -27,7 +27,7 @@ func exerciseDelegations(t *testing.T, c *cluster.Cluster, m *cluster.Mount) {
 		must(t, os.Link(path, path+".link"))
 		must(t, os.WriteFile(path, pattern(i, 50), 0o644))
 	}
-	other, err := c.Mount(t.Context(), "other", "-o", "noatime")
+	other, err := c.Mount(t.Context(), "rival", "-o", "noatime")
 	must(t, err)
 	for _, point := range []string{m.Point, other.Point, m.Point} {
 		f, err := os.Open(filepath.Join(point, "delegated/0"))
