@@ -37,6 +37,11 @@ func (s *Service) prepare(ctx context.Context, g *cfs.Grant, had []cfs.GrantVolu
 			added = append(added, v)
 		}
 	}
+	if len(added) > 0 { // The checks must see the links that clients have buffered.
+		if err := s.cfg.SyncSessions(ctx, 0); err != nil {
+			return err
+		}
+	}
 	isolate := func(ctx context.Context, v *cfs.GrantVolume) error { return s.isolateTree(ctx, g, v.Root) }
 	for _, step := range []func(context.Context, *cfs.GrantVolume) error{s.checkLinks, s.convert, isolate} {
 		for _, v := range added {

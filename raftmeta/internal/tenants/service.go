@@ -16,7 +16,7 @@ import (
 // Config configures a Service.
 type Config struct {
 	// SyncSessions returns when a grant's clients have the current map and have committed their dirty
-	// data.
+	// data. Grant 0 stands for all clients.
 	SyncSessions func(context.Context, cfs.GrantID) error
 	// Isolate copies rows into stripes of their own volumes. It may leave out some.
 	Isolate func(context.Context, []cfs.MixedRow) error
