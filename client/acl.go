@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"slices"
+	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/perm"
@@ -15,13 +16,14 @@ type inheritedACLs struct {
 	inherited perm.ACL // a directory's default ACL, or nil
 }
 
-var noACLs = &inheritedACLs{}
+// noACLs returns the value that all inodes without extended attributes share.
+var noACLs = sync.OnceValue(func() *inheritedACLs { return new(inheritedACLs) })
 
 // inherit applies the directory's default ACL to a new inode, or the umask if that is nil.
 func inherit(a *cfs.Attr, defaultACL perm.ACL, umask uint32) *inheritedACLs {
 	if defaultACL == nil {
 		a.Mode &^= umask & 0o777
-		return noACLs
+		return noACLs()
 	}
 	acls := &inheritedACLs{access: slices.Clone(defaultACL)}
 	if a.Mode = acls.access.Inherit(a.Mode); acls.access.IsMode() {
@@ -70,7 +72,7 @@ func (v *localView) knownXattrs(i cfs.Ino) (cfs.Attr, *inheritedACLs) {
 		}
 	}
 	if v.cache.HasNoXattrs(&a) {
-		return a, noACLs
+		return a, noACLs()
 	}
 	return a, nil
 }

@@ -73,7 +73,7 @@ func (f *fileLeases) want(ctx context.Context, i cfs.Ino) {
 		return
 	}
 	defer f.serial.Unlock()
-	if n := c.inodes.find(i); n != nil && n.leaseOutstanding() { // The previous request has covered it.
+	if n := c.inodes.find(i); n != nil && n.leaseOutstanding() { // by the previous request
 		n.speculative.Store(false)
 	} else if known && f.isCandidate(i) {
 		f.acquire(ctx, f.choose(ctx, i))
@@ -188,7 +188,7 @@ func (f *fileLeases) acquire(ctx context.Context, files []cfs.Ino) {
 		n.mu.Lock()
 		if n.acquiring = false; err == nil && n.state.State().IsExclusive() && n.attr.Gen == res[k].Attr.Gen &&
 			c.cache.HasNoXattrs(&cfs.Attr{Ino: n.ino, Gen: res[k].DirWas}) {
-			n.xattrs.Store(noACLs)
+			n.xattrs.Store(noACLs())
 		}
 		n.mu.Unlock()
 		c.inodes.settle(n)

@@ -114,8 +114,8 @@ func setIf[T any](mask, bit cfs.SetMask, to *T, v T) {
 }
 
 // deferAttrs applies an attribute change in memory, if the file is exclusively leased and the
-// change cannot fail. It shrinks a file only if mayEmptyLocked. It also allocates the first bytes of a file that was never
-// written.
+// change cannot fail. It shrinks a file only if mayEmptyLocked. It also allocates the first bytes
+// of a file that was never written.
 func (n *inode) deferAttrs(mask cfs.SetMask, a *cfs.Attr, allocate uint64) (cfs.Attr, bool) {
 	if !n.order.TryAcquire(orderShared) { // the direct path waits for it
 		return cfs.Attr{}, false
@@ -160,7 +160,7 @@ func (n *inode) deferAttrs(mask cfs.SetMask, a *cfs.Attr, allocate uint64) (cfs.
 // emptied for its space.
 const maxDeferredTruncation = 4 << 20
 
-// mayEmptyLocked reports whether a truncation to size 0 can be committed with the data that follows.
+// mayEmptyLocked reports whether a truncation to size 0 can be committed with the next data.
 func (n *inode) mayEmptyLocked() bool {
 	d := &n.dirty
 	clean := len(d.chunks) == 0 && n.commit == nil && d.pending.mask&cfs.SetSize == 0 && d.pending.allocated == 0

@@ -127,7 +127,7 @@ func createdAttr(op *cfs.Op, dir *cfs.Attr, defaultACL perm.ACL, s cfs.SessionID
 	switch a.Mode & cfs.ModeType {
 	case cfs.ModeSymlink:
 		a.Size = uint64(len(op.Value))
-		return a, noACLs
+		return a, noACLs()
 	case cfs.ModeDir:
 		a.Nlink, a.Size = 2, cfs.BlockSize
 	}

@@ -79,9 +79,9 @@ type victim struct {
 }
 
 // lockVictim reports whether inode i can be removed from the locked directory d without a request,
-// and locks it if so. It must have no entries, no commit that could follow its deletion, and no other
-// client's exclusive lease, which the cluster grants to none while this one has d's. A file with
-// other names needs this client's lease.
+// and locks it if so. It must have no entries, no commit that could follow its deletion, and no
+// other client's exclusive lease, which the cluster grants to none while this one has d's. A file
+// with other names needs this client's lease.
 func (wb *writeBehind) lockVictim(d, n *inode, s *session.Session, i cfs.Ino) (l victim, ok bool) {
 	if !d.mayQueueLocked(s) {
 		return l, false

@@ -18,13 +18,8 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 			ack.Kind = uint32(c.probe(epoch, i))
 			break
 		}
-		c.cache.RecallAttr(i)
-		c.writeBehind.policy.noteForeignChange(i, c.leases.Now())
-		if !c.inodes.holdsLease(i) { // That lease is recalled before anything changes.
-			c.cache.EvictListing(i) // A directory may be moving, and its listing has the parent.
-		}
 		above = func(o Observer) { o.ForgetInode(i) }
-		if n := c.inodes.find(i); n != nil && n.recallRead(epoch, r.AttrsOnly) {
+		if c.recallAttr(epoch, i, r.AttrsOnly) {
 			ack.Kind, above = uint32(wire.AckOpen), func(Observer) { c.frontEnd.content().ForgetAttrs(i) }
 		}
 	case wire.RecallName:
@@ -44,20 +39,8 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 			c.wg.Go(func() { c.releaseLater(i) })
 		}
 	case wire.RecallReport:
-		if r.Idle && c.recallIdle(i) {
-			c.returnLeaseFor(epoch, i, ack)
-			return
-		}
-		if c.queue.Affects(i) { // reported attributes must be durable
-			c.wg.Go(func() { c.reportFor(epoch, i, ack) })
-			return
-		}
-		a, ok := c.inodes.exclusiveAttr(i)
-		if !ok { // the grant has not arrived yet, or the lease is being returned
-			c.returnLeaseFor(epoch, i, ack)
-			return
-		}
-		ack.Kind, ack.Attr = uint32(wire.AckReport), wire.AttrToPB(&a)
+		c.serveReport(epoch, i, ack, r.Idle)
+		return
 	case wire.RecallShare:
 		c.shareFor(epoch, i, ack, r.Flush)
 		return
@@ -87,6 +70,36 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 		c.frontEnd.invalidate(above)
 		c.leases.Acknowledge(epoch, ack)
 	})
+}
+
+// recallAttr ends the read lease of an inode, and reports whether it stays for the content.
+func (c *Client) recallAttr(epoch uint64, i cfs.Ino, contentStays bool) bool {
+	c.cache.RecallAttr(i)
+	c.writeBehind.policy.noteForeignChange(i, c.leases.Now())
+	if !c.inodes.holdsLease(i) { // That lease is recalled before anything changes.
+		c.cache.EvictListing(i) // A directory may be moving, and its listing has the parent.
+	}
+	n := c.inodes.find(i)
+	return n != nil && n.recallRead(epoch, contentStays)
+}
+
+// serveReport answers with the attributes of an exclusively leased inode, or returns the lease.
+func (c *Client) serveReport(epoch uint64, i cfs.Ino, ack *wirepb.Ack, returnIdle bool) {
+	if returnIdle && c.recallIdle(i) {
+		c.returnLeaseFor(epoch, i, ack)
+		return
+	}
+	if c.queue.Affects(i) { // reported attributes must be durable
+		c.wg.Go(func() { c.reportFor(epoch, i, ack) })
+		return
+	}
+	a, ok := c.inodes.exclusiveAttr(i)
+	if !ok { // the grant has not arrived yet, or the lease is being returned
+		c.returnLeaseFor(epoch, i, ack)
+		return
+	}
+	ack.Kind, ack.Attr = uint32(wire.AckReport), wire.AttrToPB(&a)
+	c.leases.Acknowledge(epoch, ack)
 }
 
 // recallIdle reports whether the exclusive lease of a file can be returned as part of a batch.

@@ -32,8 +32,8 @@ func (c *Client) sessionHooks() session.Hooks {
 	}
 }
 
-// claimIDs returns what another client must not have taken during an absence. The cluster checks the
-// names that do not fit when they are replayed.
+// claimIDs returns what another client must not have taken during an absence. The cluster checks
+// the names that do not fit when they are replayed.
 func (c *Client) claimIDs() []uint64 {
 	ids := append(c.locks.ClaimIDs(), c.queue.ClaimIDs()...)
 	return ids[:min(len(ids), cfs.MaxClaimIDs)]

@@ -17,9 +17,10 @@ const idlePoll = time.Millisecond
 // Suspend ends the client but not its session, so that another process on this machine can continue
 // the session with Config.Resume before it expires. No other call may be in progress.
 //
-// Suspend commits all dirty data and returns all exclusive, range and lock leases. It does not notify the
-// observer: the caller must have invalidated that cache. The result describes the session's locks,
-// open files and unreported write-back errors. If Suspend fails, the client keeps working.
+// Suspend commits all dirty data and returns all exclusive, range and lock leases. It does not
+// notify the observer: the caller must have invalidated that cache. The result describes the
+// session's locks, open files and unreported write-back errors. If Suspend fails, the client keeps
+// working.
 func (c *Client) Suspend(ctx context.Context) ([]byte, error) {
 	if err := c.ctx.Err(); err != nil {
 		return nil, cfs.E("suspend", cfs.Closed, nil)

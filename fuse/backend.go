@@ -59,14 +59,18 @@ type leases interface {
 	Shared(ino cfs.Ino) bool
 	// SharedWithWriter reports whether another client may have the file open for writing.
 	SharedWithWriter(ino cfs.Ino) bool
-	// CachesPages reports whether a new handle should use the page cache.
-	CachesPages(ino cfs.Ino) bool
-	// LeasedPages reports whether the content is leased without the attributes.
-	LeasedPages(ino cfs.Ino) bool
 	// HasSetID is cheaper than GetAttr while other clients write to the file.
 	HasSetID(ctx context.Context, ino cfs.Ino) (bool, error)
 	LeasedAttr(ino cfs.Ino) (cfs.Attr, client.Lease)
 	LeasedName(dir cfs.Ino, name string) (cfs.Ino, time.Duration)
+}
+
+// pageRights says when the kernel may cache a file's content.
+type pageRights interface {
+	// CachesPages reports whether a new handle should use the page cache.
+	CachesPages(ino cfs.Ino) bool
+	// LeasedPages reports whether the content is leased without the attributes.
+	LeasedPages(ino cfs.Ino) bool
 }
 
 // xattrs is extended attributes. An absent one is cfs.NoAttr.
@@ -130,6 +134,7 @@ type backend struct {
 	inodes
 	syncer
 	leases
+	pageRights
 	xattrs
 	copier
 	tmpfiles
@@ -187,6 +192,6 @@ func (clientCopier) CopyRange(ctx context.Context, src, dst file, srcOff, dstOff
 }
 
 func clientBackend(c *client.Client) backend {
-	return backend{namespace: c, inodes: clientInodes{c}, syncer: c, leases: c, xattrs: c, copier: clientCopier{}, tmpfiles: clientInodes{c}, locker: c, explorer: c,
+	return backend{namespace: c, inodes: clientInodes{c}, syncer: c, leases: c, pageRights: c, xattrs: c, copier: clientCopier{}, tmpfiles: clientInodes{c}, locker: c, explorer: c,
 		usageOf: c.UsageOf}
 }

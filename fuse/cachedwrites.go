@@ -15,7 +15,7 @@ import (
 // lockedAfter is how long the invalidation of one page takes before the page counts as locked.
 const lockedAfter = 2 * time.Millisecond
 
-var pageBytes = uint64(os.Getpagesize())
+func pageBytes() uint64 { return uint64(os.Getpagesize()) }
 
 // cachedWrite is a write(2) through the page cache that is in progress. The kernel sends one at a
 // time for each file.
@@ -28,8 +28,8 @@ type cachedWrite struct {
 
 // partialPage returns the offset of the page that the write may have locked.
 func (w *cachedWrite) partialPage() (off uint64, ok bool) {
-	off = (w.end - 1) &^ (pageBytes - 1)
-	return off, w.end%pageBytes != 0 || w.off > off
+	off = (w.end - 1) &^ (pageBytes() - 1)
+	return off, w.end%pageBytes() != 0 || w.off > off
 }
 
 // beginWrite records a cached WRITE, until end is called before its reply.
@@ -96,7 +96,7 @@ func (k *caches) dropAround(i cfs.Ino, v *view, w *cachedWrite) {
 		drop(0, 0)
 		return
 	}
-	if drop(page+pageBytes, 0); page > 0 {
+	if drop(page+pageBytes(), 0); page > 0 {
 		drop(0, page)
 	}
 	var filled bool
@@ -107,7 +107,7 @@ func (k *caches) dropAround(i cfs.Ino, v *view, w *cachedWrite) {
 	go func() {
 		defer close(done)
 		close(started)
-		drop(page, pageBytes)
+		drop(page, pageBytes())
 	}()
 	<-started
 	select {

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/pageflush"
 )
 
 // canStore reports whether the handle allows a shared writable mapping.
@@ -25,6 +26,10 @@ func (fs *fileSystem) writeBackForLock(r *request, h *openFile, to cfs.LockType)
 	}
 	return fs.caches.writeBackMappings(h.ino)
 }
+
+// RunHelper reports whether a mount has started this process as its helper; see Config.Helper. If
+// so, it returns when the mount has ended, and the program should exit.
+func RunHelper() bool { return pageflush.RunHelper() }
 
 // flusher makes the kernel write back the pages of a file, without dropping them. See package
 // pageflush.

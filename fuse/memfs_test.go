@@ -60,7 +60,7 @@ func newMemFS() *memFS {
 }
 
 func (m *memFS) backend() backend {
-	return backend{namespace: m, inodes: m, syncer: m, leases: m, xattrs: m, copier: m, tmpfiles: m, locker: &m.locks, cpus: m.cpus, payloadBytes: m.payload, passTuning: m.tuning}
+	return backend{namespace: m, inodes: m, syncer: m, leases: m, pageRights: m, xattrs: m, copier: m, tmpfiles: m, locker: &m.locks, cpus: m.cpus, payloadBytes: m.payload, passTuning: m.tuning}
 }
 
 // enter counts a call, runs the hook and takes the lock.

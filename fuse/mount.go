@@ -98,6 +98,9 @@ type Config struct {
 	// WritePassthrough has the kernel write files by itself, in Cache's directory, that are new or emptied: others see, and the cluster
 	// has, what was written at fsync and close.
 	WritePassthrough bool
+	// Helper says that the program's main function calls RunHelper. Without a helper, another
+	// mount's open drops the pages of a file that is open for reading and writing here.
+	Helper bool
 	// Logger may be nil, for slog's default.
 	Logger *slog.Logger
 	// Metrics may be nil.
@@ -191,7 +194,7 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 	}
 	s.fs.owners, s.fs.strict, s.fs.liveInodes = owners{cfg.UID, cfg.GID}, cfg.Strict, cfg.LiveInodes
 	s.fs.commitOnClose, s.fs.idmap = cfg.CommitOnClose, cfg.IDMap
-	if os.Geteuid() == 0 {
+	if cfg.Helper && os.Geteuid() == 0 {
 		s.fs.caches.flusher = pageflush.New(func() (point, dev string) { return s.point, s.dev }, s.log)
 	}
 	s.fs.timeoutNS.Store(int64(cfg.Timeout))

@@ -114,12 +114,6 @@ func (r rooted) LeasedAttr(ino cfs.Ino) (cfs.Attr, client.Lease) {
 // Shared is that of leases.
 func (r rooted) Shared(ino cfs.Ino) bool { return r.b.leases.Shared(r.in(ino)) }
 
-// CachesPages implements leases.
-func (r rooted) CachesPages(ino cfs.Ino) bool { return r.b.CachesPages(r.in(ino)) }
-
-// LeasedPages implements leases.
-func (r rooted) LeasedPages(ino cfs.Ino) bool { return r.b.LeasedPages(r.in(ino)) }
-
 // HasSetID implements leases.
 func (r rooted) HasSetID(ctx context.Context, ino cfs.Ino) (bool, error) {
 	return r.b.HasSetID(ctx, r.in(ino))

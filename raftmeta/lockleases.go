@@ -74,8 +74,8 @@ func (ll *lockLeases) query(ctx context.Context, q *cfs.Query, read func(context
 	}
 }
 
-// recall returns when no lease decides whether a session can have a lock, or when a holder turns out
-// to be silent. It adds the inode to met if it is contested.
+// recall returns when no lease decides whether a session can have a lock, or when a holder turns
+// out to be silent. It adds the inode to met if it is contested.
 func (ll *lockLeases) recall(ctx context.Context, id cfs.SessionID, i cfs.Ino, want cfs.Lock, met *[]cfs.Ino) (silent bool, err error) {
 	l, w := ll.leases, &lease.Wait{Background: true}
 	want.Session = id

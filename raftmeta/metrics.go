@@ -89,7 +89,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		leaseLimit:    gauge("lease_limit", "Read leases that this server grants at most when it leads."),
 		sessions:      gauge("sessions", "Sessions that this leader serves."),
 		recalls: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "claudefs_raft_recalls_total", Help: "Leases recalled, by kind: attr, name, list, open, report, exclusive, names, share, sync, range."}, []string{"kind"}),
+			Name: "claudefs_raft_recalls_total", Help: "Leases recalled, by kind: attr, name, list, open, report, exclusive, names, share, sync, range, locks."}, []string{"kind"}),
 		lapses:  counter("lease_lapses_total", "Times that a session's leases expired during a recall."),
 		refused: counter("lease_grants_refused_total", "Responses that did not grant a requested lease."),
 		recallWait: prometheus.NewHistogram(prometheus.HistogramOpts{

@@ -10,12 +10,16 @@ import (
 	"github.com/claudefs/claudefs/cmd/cfs/internal/admincmd"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/cmd/internal/servercmd"
+	"github.com/claudefs/claudefs/fuse"
 )
 
 // programName is what this program is called unless it is a helper of mount(8).
 const programName = "cfs"
 
 func main() {
+	if fuse.RunHelper() {
+		return
+	}
 	if helper := newHelper(os.Args[0]); helper != nil {
 		os.Exit(helperStatus(cli.Main(helper)))
 	}

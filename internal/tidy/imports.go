@@ -31,7 +31,7 @@ var importTable = []row{
 	{"vfs", []string{"internal/top", "client", "perm", "internal/notify", "cfs"}, "a front end's checks, over the client alone"},
 	{"fuse/filecache", []string{"internal/cachectl", "internal/durable", "cfs"}, "whole files in a local directory, whoever brings and reads them"},
 	{"fuse/internal/kernel", []string{"iopath", "internal/fusehost", "cfs"}, "the transports know the FUSE protocol and iopath's rings, and no client"},
-	{"fuse/internal/pageflush", nil, "its process starts before the packages that it does not import"},
+	{"fuse/internal/pageflush", nil, "it knows only the kernel"},
 	{"fuse/internal/handover", []string{"fuse/internal/kernel", "fuse/filecache", "client", "cfs"}, "what passes from one daemon to the next knows no handler"},
 	{"fuse/internal/passthrough", []string{"fuse/internal/kernel", "fuse/internal/handover", "fuse/filecache", "client", "perm", "internal/cachectl", "internal/notify", "cfs"}, "pins and fills reach the client through interfaces, and know no handler"},
 	{"node", []string{"internal/loss", "admin", "internal/mapdelta", "internal/version", "store", "raftmeta", "raftmeta/kv", "replication", "client", "identity", "wire", "wire/wirepb", "nvme", "iopath", "pki", "internal/backup", "internal/durable", "internal/hostport", "internal/masterkey", "internal/optrace", "internal/scrape", "internal/sysmem", "internal/revocation", "internal/ratelimit", "internal/ticket", "internal/top", "internal/units", "internal/hostfs", "internal/chanlock", "cfs"}, "a node joins the services of a server; its restriper is a client of its own cluster"},

@@ -10,8 +10,8 @@ func (vw *view) inode(i cfs.Ino) (*schema.Inode, bool) {
 	return txn.Load(&vw.View, schema.InodeKey(i), schema.DecodeInode)
 }
 
-// putInode stores a changed inode under a new generation. A file's content keeps its version, unless
-// the caller has set ContentGen to the command's index.
+// putInode stores a changed inode under a new generation. A file's content keeps its version,
+// unless the caller has set ContentGen to the command's index.
 func (t *tx) putInode(n *schema.Inode) {
 	if n.ContentGen = n.ContentVersion(); n.ContentGen == t.Index || !n.IsRegular() || !t.features().delegates {
 		n.ContentGen = 0

@@ -11,8 +11,8 @@ import (
 	"github.com/claudefs/claudefs/cluster"
 )
 
-// exerciseDelegations changes a run of existing files, and takes turns at a lock with another mount.
-// From cfs.LevelDelegations on, the mounts lease the files and keep the lock.
+// exerciseDelegations changes a run of existing files, and takes turns at a lock with another
+// mount. From cfs.LevelDelegations on, the mounts lease the files and keep the lock.
 func exerciseDelegations(t *testing.T, c *cluster.Cluster, m *cluster.Mount) {
 	const files = 20
 	dir := filepath.Join(m.Point, "delegated")

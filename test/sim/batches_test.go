@@ -166,7 +166,8 @@ func (j *awayJob) leaseOldFiles(names ...string) map[string]cfs.Ino {
 	}
 	for range 8 {
 		time.Sleep(time.Second)
-		j.site.must(j.SetAttr(within(callTimeout), root, j.dir, cfs.SetMode, cfs.Attr{Mode: 0o755})) // Its lease stays.
+		// The directory's lease stays.
+		j.site.must(j.SetAttr(within(callTimeout), root, j.dir, cfs.SetMode, cfs.Attr{Mode: 0o755}))
 	}
 	j.site.must(errorOf(j.list(within(callTimeout), j.dir)))
 	for _, name := range names {

@@ -90,7 +90,7 @@ var treePrograms = map[string]func(context.Context, *mount, treeFile) error{
 			return errors.Join(m.Unlink(ctx, root, f.target, f.name), errorOf(o.WriteAt(ctx, []byte("scratch"), 0)))
 		})
 	},
-	"link and unlink": func(ctx context.Context, m *mount, f treeFile) error { // as git stores an object
+	"link and unlink": func(ctx context.Context, m *mount, f treeFile) error { // as git does
 		c := fileCopy{entry: entry{f.target, f.name}, data: []byte("object")}
 		err := errors.Join(c.step(ctx, m, "temp"), c.step(ctx, m, "write"), c.step(ctx, m, "close"))
 		return errors.Join(err, m.Link(ctx, root, c.attr.Ino, f.target, f.name), m.Unlink(ctx, root, f.target, f.name+".temp"))
@@ -142,7 +142,8 @@ func TestChangesOfATreeShareLogEntries(t *testing.T) {
 func (s *site) dataSet(mounts, size int) (on []*mount, dir cfs.Ino) {
 	dir = s.steady[0].mkdir(cfs.RootIno, "set")
 	s.must(s.steady[0].writeFile(within(callTimeout), dir, "data", 0, content(1, 0, size)))
-	s.must(errorOf(s.steady[0].readFile(within(callTimeout), dir, "data"))) // The kernel sees the new mtime.
+	// The kernel drops the written pages once, when it sees their mtime.
+	s.must(errorOf(s.steady[0].readFile(within(callTimeout), dir, "data")))
 	for range mounts { // The stripe cache would hide dropped pages.
 		on = append(on, s.newMountWith(client.Config{MemoryBytes: client.MinMemoryBytes, NoHedge: true}))
 	}

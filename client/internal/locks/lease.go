@@ -222,7 +222,7 @@ func (t *Table) Recall(i cfs.Ino) {
 		}
 	}
 	for _, f := range all {
-		if len(known) == 0 && !busy && f.requests == 0 { // A request without an outcome may have taken one.
+		if len(known) == 0 && !busy && f.requests == 0 { // A failed request may have taken one.
 			f.session, f.owed = t.cfg.Session().ID, true
 		}
 		f.owed = f.hasLease()

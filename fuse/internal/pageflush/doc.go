@@ -7,7 +7,7 @@
 //	err := f.Flush(node) // The mount must answer the requests of threads that f.Owns.
 //
 // No FUSE notification does that, so a helper process opens the file by its handle and calls
-// fdatasync(2). The daemon cannot: if it were killed during that call, the thread would wait for its
-// own reply for ever. The helper is the same executable, which this package's init function takes
-// over. It needs root, and holds no descriptor of the mount between requests.
+// fdatasync(2). The daemon cannot: if it were killed during that call, the thread would wait for
+// its own reply for ever. The helper is the same executable, whose main function must call
+// RunHelper. It needs root, and holds no descriptor of the mount between requests.
 package pageflush

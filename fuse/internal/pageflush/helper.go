@@ -21,12 +21,15 @@ type message struct{ ID, Value uint64 }
 // handleType is FILEID_INO64_GEN, the type of FUSE's file handles.
 const handleType = 0x81
 
-func init() {
-	if len(os.Args) == 3 && os.Args[0] == helperName {
-		signal.Ignore(unix.SIGHUP, unix.SIGINT, unix.SIGTERM) // They are meant for the daemon.
-		serve(os.Stdin, os.Stdout, func(node uint64) error { return flush(os.Args[1], os.Args[2], node) })
-		os.Exit(0)
+// RunHelper reports whether a Flusher has started this process. If so, it returns when that has
+// been closed.
+func RunHelper() bool {
+	if len(os.Args) != 3 || os.Args[0] != helperName {
+		return false
 	}
+	signal.Ignore(unix.SIGHUP, unix.SIGINT, unix.SIGTERM) // They are meant for the daemon.
+	serve(os.Stdin, os.Stdout, func(node uint64) error { return flush(os.Args[1], os.Args[2], node) })
+	return true
 }
 
 // serve answers requests concurrently, until the input ends.

@@ -148,8 +148,8 @@ func (d *Daemon) fuseConfig() fuse.Config {
 	return fuse.Config{
 		Mountpoint: d.point, Source: d.cfg.Source, Options: d.cfg.Options, Client: d.client,
 		Cache: d.files, WritePassthrough: d.cfg.WritePassthrough, Transport: d.cfg.Transport, MaxBackground: d.cfg.MaxBackground,
-		ReadAheadBytes: int(d.cfg.ReadAhead),
-		Recoverable:    d.cfg.recoverable(), RequestBytes: d.cfg.RequestBytes, Logger: d.log.With("part", "fuse"), Metrics: fuse.NewMetrics(d.reg),
+		ReadAheadBytes: int(d.cfg.ReadAhead), Helper: true,
+		Recoverable: d.cfg.recoverable(), RequestBytes: d.cfg.RequestBytes, Logger: d.log.With("part", "fuse"), Metrics: fuse.NewMetrics(d.reg),
 	}
 }
 
