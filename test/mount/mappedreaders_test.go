@@ -2,12 +2,18 @@ package mount
 
 import (
 	"bytes"
+	"errors"
+	"fmt"
 	"os"
+	"path/filepath"
+	"strconv"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/cluster/proxy"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
@@ -63,4 +69,50 @@ func TestWritableMappingsStayCached(t *testing.T) {
 	if must(t, err); !bytes.HasPrefix(held[size/2:], []byte("written")) {
 		t.Error("a mapping has missed another mount's write")
 	}
+}
+
+// helperOf waits for the process that writes back the mappings of a mount, and returns its ID.
+func helperOf(t *testing.T, point string) (pid int) {
+	testkit.Eventually(t, "the helper has started", func() bool {
+		all, _ := filepath.Glob("/proc/[0-9]*/cmdline")
+		for _, path := range all {
+			if args, _ := os.ReadFile(path); bytes.HasPrefix(args, []byte("cfs-pageflush\x00"+point+"\x00")) {
+				pid, _ = strconv.Atoi(filepath.Base(filepath.Dir(path)))
+			}
+		}
+		return pid != 0
+	})
+	return pid
+}
+
+func TestHelperEndsWithAKilledDaemon(t *testing.T) {
+	testkit.Slow(t) // The other mount waits until the session times out.
+	c := harness.Start(t, func(s *cluster.Spec) { s.Nodes, s.Devices, s.Proxies = 1, 1, true })
+	blockData := harness.RequestBlocker(c, func(r proxy.Request) bool { return r.Bytes >= harness.PageBytes })
+	other := harness.Mount(t, c, "other")
+	must(t, posixcheck.WriteFile(other.Point+"/data", posixcheck.Content(1, 2<<20)))
+	// With strict coherence, a WRITE to another client's file waits for the cluster.
+	point, daemon := harness.MountDaemon(t, c.Addrs(), "--coherence=strict")
+	defer unix.Unmount(point, unix.MNT_FORCE) // which ends a hang
+	f := posixcheck.Open(t, point+"/data", os.O_RDWR, 0)
+	page, err := unix.Mmap(int(f.Fd()), 0, harness.PageBytes, unix.PROT_WRITE, unix.MAP_SHARED)
+	must(t, errors.Join(err, f.Close()))
+	t.Cleanup(func() { unix.Munmap(page) })
+
+	blockData.Store(true)
+	must(t, unix.Madvise(page, unix.MADV_POPULATE_WRITE))
+	opened := make(chan error, 1)
+	go func() {
+		_, err := os.ReadFile(other.Point + "/data")
+		opened <- err
+	}()
+	helper := helperOf(t, point)
+	awaitKernelStack(t, helper, "fuse_fsync")
+	endBy(t, daemon, unix.SIGKILL)
+	blockData.Store(false)
+	testkit.Eventually(t, "the helper has ended", func() bool {
+		args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", helper))
+		return len(args) == 0
+	})
+	must(t, <-opened)
 }

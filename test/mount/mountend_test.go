@@ -105,13 +105,18 @@ func TestKilledInARecall(t *testing.T) {
 			page, err := unix.Mmap(int(f.Fd()), 0, harness.PageBytes, unix.PROT_WRITE, unix.MAP_SHARED)
 			must(t, errors.Join(err, f.Close()))
 			t.Cleanup(func() { unix.Munmap(page) })
+			writer := posixcheck.Open(t, other.Point+"/"+name, os.O_WRONLY, 0)
 
 			blockData.Store(true)
 			defer blockData.Store(false)
 			// Dirty the page in a system call. A page fault in Go code blocks garbage collection,
 			// and with it the proxies in this process that the fault waits for.
 			must(t, unix.Madvise(page, unix.MADV_POPULATE_WRITE))
-			must(t, os.Chmod(other.Point+"/"+name, 0o600)) // recalls the daemon's lease
+			written := make(chan error, 1)
+			go func() { // recalls the daemon's lease
+				_, err := writer.WriteAt([]byte{1}, 1<<20)
+				written <- errors.Join(err, writer.Sync())
+			}()
 			awaitKernelStack(t, daemon.Pid, "fuse_launder")
 
 			// Also leave a request queued for a thread that dies before it can take it.
@@ -123,6 +128,7 @@ func TestKilledInARecall(t *testing.T) {
 			endBy(t, daemon, unix.SIGKILL)
 			testkit.Eventually(t, "the queued request ends", func() bool { return len(queued) > 0 })
 			testkit.Eventually(t, "ENOTCONN", func() bool { return errors.Is(unix.Statfs(point, new(unix.Statfs_t)), unix.ENOTCONN) })
+			must(t, <-written)
 		})
 	}
 }
