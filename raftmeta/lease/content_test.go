@@ -17,6 +17,7 @@ type fileTable struct {
 
 func newFileTable(t *testing.T) fileTable {
 	tab := fileTable{attached(3), t}
+	tab.cfg.MaxOpens = 10
 	for _, id := range []cfs.SessionID{2, 3} {
 		tab.Opening(new(Wait), id, cachedFile, false, 0)
 		tab.lease(id)
