@@ -214,3 +214,18 @@ func testSmallGapsDoNotCutStripes(t *testing.T) {
 	}
 	check(t, cl.mount(t), "f", want)
 }
+
+func TestPublishedAttributesOfAQueuedTmpfile(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		cl, ctx := newCluster(t, oneDevice), t.Context()
+		c, dir := cl.mountWriteBehind(t)
+		f, a, err := c.Tmpfile(ctx, me, dir, 0o644, false, unix.O_RDWR)
+		must(t, err)
+		must(t, f.Publish(ctx, me, dir, "object", client.Publication{Digest: []byte("sum"), Xattrs: map[string][]byte{"user.a": []byte("value")}}))
+		digest, _ := c.Digest(ctx, a.Ino)
+		if value, err := c.GetXattr(ctx, a.Ino, "user.a"); string(value) != "value" || string(digest) != "sum" {
+			t.Errorf("the publisher reads the attribute %q and the digest %q: %v", value, digest, err)
+		}
+		must(t, f.Close(ctx))
+	})
+}

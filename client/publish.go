@@ -41,6 +41,7 @@ func (f *File) Publish(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name str
 	if err := f.Sync(ctx); err != nil {
 		return err
 	}
+	f.n.xattrs.Store(nil)
 	var ops []cfs.Op
 	for _, name := range slices.Sorted(maps.Keys(p.Xattrs)) {
 		if k := cfs.CheckXattrName(name); k != cfs.KindOK {
