@@ -276,6 +276,7 @@ const accessTable = `
 	op lock                 --CGASWR
 	op grant_inos           --CGASWR
 	op acquire              --CGASWR
+	op acquire_file         --CGASWR
 	op swap                 ----AS--
 	op relocate             ----AS--
 	op set_consumer         ----AS--
