@@ -140,7 +140,8 @@ func countSlots(s *conn.State, g *cfs.PG) (lost, partial, filling int) {
 		return d == nil || d.State == cfs.StateDown || d.State == cfs.StateOut
 	}
 	for _, l := range g.Slots {
-		if l.Filling {
+		// A move to a device that is out makes no progress. Its slot is rebuilt like any other.
+		if d := s.Device(l.Device); l.Filling && d != nil && d.State != cfs.StateOut {
 			filling++
 		}
 		switch {

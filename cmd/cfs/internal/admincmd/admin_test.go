@@ -104,6 +104,11 @@ func TestHealth(t *testing.T) {
 				f.m.Groups[0].Slots[i] = cfs.Slot{Device: dev(c.to), Filling: true, Source: dev(c.from)}
 			}
 		}, admin.Critical, []string{"8.0 MiB of data in 1 group cannot be read", "backfilling 3 slots", "devices 1/2, 2/2, 3/2 are down", "devices 1/0, 2/0, 3/0 are out and not yet rebuilt"}},
+		{"a move between devices that are both out", func(f *fake) {
+			f.addDevice(dev("2/2"))
+			f.device("2/1").State, f.device("2/2").State = cfs.StateOut, cfs.StateOut
+			f.m.Groups[0].Slots[4] = cfs.Slot{Device: dev("2/2"), Filling: true, Source: dev("2/1")}
+		}, admin.Degraded, []string{"8.0 MiB of data in 1 group has reduced redundancy", "devices 2/1, 2/2 are out and not yet rebuilt"}},
 		{"no group takes writes", func(f *fake) { f.m.Groups[0].Writable, f.m.Groups[1].Writable = false, false }, admin.Critical, []string{"writes blocked"}},
 		{"damage", func(f *fake) { f.info[dev("1/1")].Unrepaired, f.info[dev("2/0")].Failed = 3, true }, admin.Degraded,
 			[]string{"device 1/1 has 3 damaged shards", "device 2/0 has failed"}},
