@@ -16,8 +16,8 @@ type ContentObserver interface {
 	// WriteBack is called instead of ForgetInode if another client opens a file that has not been
 	// written here. It passes on the stores to mappings.
 	WriteBack(i cfs.Ino)
-	// Advance reports that only this client's writes, all of them committed, lie between two values
-	// of a file's cfs.Attr.ContentVersion. It is called with locks held, and must not block.
+	// Advance reports that a file's cfs.Attr.ContentVersion has changed only through this client's
+	// writes, which are all committed. It is called with locks held, and must not block.
 	Advance(i cfs.Ino, from, to uint64)
 }
 

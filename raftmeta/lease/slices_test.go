@@ -62,8 +62,8 @@ func (d *sliceDriver) take(t *testing.T, id cfs.SessionID, handover time.Duratio
 	d.Start(id, slicedDir, d.now)
 }
 
-// hold commits the changes of a slice, waits for its end as the next member is told to, and queues
-// the holder again. It returns that next member, or 0 if the rotation has stopped.
+// hold commits the changes of a slice, waits for the timeout that Admit gives the next member, and
+// queues the holder again. It returns that next member, or 0 if the rotation has stopped.
 func (d *sliceDriver) hold(id cfs.SessionID, changes int) cfs.SessionID {
 	r := d.dirs[slicedDir]
 	if !r.isRotating() {
