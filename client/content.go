@@ -66,12 +66,14 @@ func (t *inodeTable) isPassive(i cfs.Ino) bool {
 }
 
 // recallRead ends the read lease of an inode in the table. If the content stays, an open file keeps
-// the lease on that, and recallRead returns true.
-func (n *inode) recallRead(epoch uint64, contentStays bool) bool {
+// the lease on that, and recallRead returns true. cached reports that the attributes were leased.
+func (n *inode) recallRead(epoch uint64, contentStays, cached bool) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	// A recall of the content may have ended the lease while this one was in flight.
+	held := cached || n.extents.valid && n.extents.leaseGen == n.c.leases.State().LeaseGen || n.rightsLocked().Has(coherence.LeasedPages)
 	n.dropExtentsLocked()
-	keeps := contentStays && n.isOpen() && n.c.frontEnd.content() != nil
+	keeps := contentStays && held && n.isOpen() && n.c.frontEnd.content() != nil
 	switch {
 	case keeps:
 		n.state.KeepContent(epoch)

@@ -74,13 +74,14 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 
 // recallAttr ends the read lease of an inode, and reports whether it stays for the content.
 func (c *Client) recallAttr(epoch uint64, i cfs.Ino, contentStays bool) bool {
+	_, cached := c.cache.Attr(i, c.leases.State().LeaseGen)
 	c.cache.RecallAttr(i)
 	c.writeBehind.policy.noteForeignChange(i, c.leases.Now())
 	if !c.inodes.holdsLease(i) { // That lease is recalled before anything changes.
 		c.cache.EvictListing(i) // A directory may be moving, and its listing has the parent.
 	}
 	n := c.inodes.find(i)
-	return n != nil && n.recallRead(epoch, contentStays)
+	return n != nil && n.recallRead(epoch, contentStays, cached)
 }
 
 // serveReport answers with the attributes of an exclusively leased inode, or returns the lease.
