@@ -275,11 +275,8 @@ func (c *Cache) updateAttr(a *cfs.Attr, g Grant, leaseGen uint64) {
 		return
 	}
 	if !sl.covers(g, leaseGen) {
-		if !had || !sl.covers(old.Grant, leaseGen) {
-			s.attrs.Delete(a.Ino)
-			return
-		}
-		g = old.Grant
+		// Without a lease the entry only keeps the reply to an earlier command out of the cache.
+		g = old.Grant.If(had && sl.covers(old.Grant, leaseGen))
 	}
 	s.attrs.Put(a.Ino, cachedAttr{*a, g}, maxCached)
 }

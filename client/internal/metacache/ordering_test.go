@@ -206,3 +206,18 @@ func TestRecallEndsOpenState(t *testing.T) {
 		}
 	}
 }
+
+func TestRepliesOutOfOrder(t *testing.T) {
+	c := New()
+	begin := func() *Change {
+		return c.Begin(Grant{LeaseGen: 1, Clock: c.Clock()}, []cfs.Op{{Kind: cfs.OpSetAttr, Ino: 5}}, nil)
+	}
+	first := begin()
+	c.RecallAttr(5)
+	second := begin()
+	first.End([]cfs.Result{{Attr: cfs.Attr{Ino: 5, Gen: 12}}}, true)
+	second.End([]cfs.Result{{Attr: cfs.Attr{Ino: 5, Gen: 11}}}, true)
+	if a, ok := c.Attr(5, 1); ok && a.Gen != 12 {
+		t.Errorf("generation %d is cached after generation 12", a.Gen)
+	}
+}
