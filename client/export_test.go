@@ -211,3 +211,5 @@ func Relocate(ctx context.Context, c *Client) error {
 	_, _, err := c.newRestriper(RestripeConfig{}).Relocate(ctx)
 	return err
 }
+
+func ReturnLockLeases(ctx context.Context, c *Client) error { return c.locks.ReturnAll(ctx) }

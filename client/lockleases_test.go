@@ -1,6 +1,8 @@
 package client_test
 
 import (
+	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -142,4 +144,49 @@ func testReclaimOfALeasedLock(t *testing.T) {
 	cl.expire(on[0].Session())
 	wantKind(t, stranger.SetLock(ctx, i, posix(1, cfs.LockWrite, 5, 5), false), cfs.Locked)
 	must(t, stranger.SetLock(ctx, i, posix(1, cfs.LockWrite, 10, 10), false))
+}
+
+func TestRefusedLockLeaseIsNotRequestedAgain(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		cl, ctx := newCluster(t, oneDevice), t.Context()
+		i, on := cl.lockers(t, 2)
+		must(t, on[0].SetLock(ctx, i, posix(1, cfs.LockWrite, 0, 0), false))
+		must(t, on[1].SetLock(ctx, i, posix(1, cfs.LockWrite, 1, 1), false))
+		time.Sleep(3 * time.Second)
+		var requests atomic.Int32
+		cl.beforeCommand.set(func(c *cfs.Command) {
+			if c.Ops[0].Kind == cfs.OpLock && c.Ops[0].Flags&cfs.LockKeep != 0 {
+				requests.Add(1)
+			}
+		})
+		for owner := uint64(2); owner < 20; owner++ {
+			must(t, on[1].SetLock(ctx, i, posix(owner, cfs.LockWrite, owner, owner), false))
+		}
+		if n := requests.Load(); n != 1 {
+			t.Errorf("%d requests asked for a lease, want 1", n)
+		}
+	})
+}
+
+func TestLockLeasesAreReturnedTogether(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		cl, ctx := newCluster(t, oneDevice), t.Context()
+		_, on := cl.lockers(t, 1)
+		var files []cfs.Ino
+		for k := range 20 {
+			files = append(files, cl.existing(t, fmt.Sprint(k), cfs.ModeRegular|0o644))
+			must(t, on[0].SetLock(ctx, files[k], posix(1, cfs.LockWrite, 0, 0), false))
+		}
+		cl.apply(cfs.Op{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: "0"})
+		cl.awaitDeleted(files[0])
+		_, commands := cl.countCommands()
+		if must(t, client.ReturnLockLeases(ctx, on[0])); commands() != 1 {
+			t.Errorf("the return took %d commands, want 1", commands())
+		}
+		for _, i := range files[1:] {
+			if n := len(cl.posixLocks(i, 0)); n != 1 {
+				t.Errorf("file %d has %d locks, want 1", i, n)
+			}
+		}
+	})
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // Lock leases (see cfs.LockKeep) are rows of the lock table, and end with their session or inode as
-// locks do. They use at most half of its limits, so that they never cause cfs.TooManyLocks.
+// locks do. They use at most half of its rows, so that they never cause cfs.TooManyLocks.
 
 // NeedsLockRecall reports whether a command was refused because of another session's lock lease.
 func NeedsLockRecall(c *cfs.Command, r *cfs.Reply) bool {
@@ -57,16 +57,32 @@ func (vw *view) leasesFor(i cfs.Ino, l *cfs.Lock) []cfs.Lock {
 
 // leasesAgainst returns the other sessions' leases that conflict with l.
 func (vw *view) leasesAgainst(i cfs.Ino, l *cfs.Lock) []cfs.Lock {
-	if l.Type == cfs.LockNone {
+	if l.Type == cfs.LockNone || l.Type == cfs.LockRead && vw.startsWithReadLease(i, l.Kind) {
 		return nil
 	}
 	return slices.DeleteFunc(vw.leasesFor(i, &cfs.Lock{Kind: l.Kind}), func(o cfs.Lock) bool { return o.Session == l.Session || !conflicts(&o, l) })
 }
 
+// startsWithReadLease reports whether the first lease on a file is shared, and its session open.
+// There is no exclusive lease then, so a reader need not scan those of a thousand others.
+func (vw *view) startsWithReadLease(i cfs.Ino, kind cfs.LockKind) bool {
+	var first cfs.Lock
+	prefix := append(schema.Key(schema.PrefixLock, uint64(i)), byte(schema.LeaseKind(kind)))
+	vw.Scan(prefix, schema.After(prefix), func(k, v []byte) bool {
+		_, first, _ = schema.DecodeLock(k, v) // The full scan reports a corrupt row.
+		return false
+	})
+	if first.Type != cfs.LockRead {
+		return false
+	}
+	_, open := vw.Get(schema.SessionKey(first.Session))
+	return open
+}
+
 // beginLease replaces the session's locks by a lease, and reports whether it could.
 func (lt *lockTable) beginLease(i cfs.Ino, kind cfs.LockKind) bool {
-	lease, others := leaseRow(lt.sess, kind, cfs.LockNone), lt.leasesFor(i, &cfs.Lock{Kind: kind})
-	var own []cfs.Lock
+	lease := leaseRow(lt.sess, kind, cfs.LockNone)
+	var own, others []cfs.Lock
 	for _, l := range lt.liveLocks(i, kind) {
 		if l.Session == lt.sess {
 			own, lease.Type = append(own, l), max(lease.Type, l.Type)
@@ -74,6 +90,7 @@ func (lt *lockTable) beginLease(i cfs.Ino, kind cfs.LockKind) bool {
 			others = append(others, l)
 		}
 	}
+	others = append(others, lt.leasesAgainst(i, &cfs.Lock{Kind: kind, Type: lease.Type, Session: lt.sess, End: cfs.MaxLockEnd})...)
 	full := len(own) > cfs.MaxLeasedLocks || len(others) >= MaxInodeLocks/2 || lt.Counter(schema.Locks) >= MaxLocks/2
 	if len(own) == 0 || full || lt.since != 0 || slices.ContainsFunc(others, func(o cfs.Lock) bool { return conflicts(&o, lease) }) {
 		return false

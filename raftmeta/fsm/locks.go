@@ -49,10 +49,11 @@ func (lt *lockTable) apply(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return cfs.KindOK
 	}
 	n, ok := lt.inode(op.Ino)
-	if !ok {
-		return cfs.Stale
-	}
 	switch own := lt.leaseOf(lt.sess, op.Ino, l.Kind); {
+	case !ok && flags&cfs.LockUnderLease != 0: // The command may return other leases too.
+		return cfs.KindOK
+	case !ok:
+		return cfs.Stale
 	case flags&cfs.LockUnderLease != 0:
 		return lt.setUnderLease(op.Ino, l, own)
 	case own != cfs.LockNone:

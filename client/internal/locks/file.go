@@ -2,6 +2,7 @@ package locks
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 	"time"
 
@@ -44,15 +45,21 @@ func (f *lockedFile) endChange() {
 	f.changing, f.taking = nil, false
 }
 
-// locks returns the locks of a session, by owner and start.
-func (f *lockedFile) locks(s cfs.SessionID) (all []cfs.Lock) {
-	for _, o := range f.owners {
-		if o.session == s {
-			all = append(all, o.locked...)
+// locks returns the locks of a session, in no order.
+func (f *lockedFile) locks(s cfs.SessionID) iter.Seq[cfs.Lock] {
+	return func(yield func(cfs.Lock) bool) {
+		for _, o := range f.owners {
+			for i := 0; o.session == s && i < len(o.locked); i++ {
+				if !yield(o.locked[i]) {
+					return
+				}
+			}
 		}
 	}
-	slices.SortFunc(all, func(a, b cfs.Lock) int { return cmp.Or(cmp.Compare(a.Owner, b.Owner), cmp.Compare(a.Start, b.Start)) })
-	return all
+}
+
+func byStart(a, b cfs.Lock) int {
+	return cmp.Or(cmp.Compare(a.Start, b.Start), cmp.Compare(a.Owner, b.Owner))
 }
 
 // hasRoom reports whether one more request, which can split a lock, stays within a lease's limit.
@@ -67,7 +74,7 @@ func (f *lockedFile) hasRoom() bool {
 }
 
 func (f *lockedFile) strongest(s cfs.SessionID) (t cfs.LockType) {
-	for _, l := range f.locks(s) {
+	for l := range f.locks(s) {
 		t = max(t, l.Type)
 	}
 	return t
@@ -75,9 +82,9 @@ func (f *lockedFile) strongest(s cfs.SessionID) (t cfs.LockType) {
 
 // conflict returns the first lock of another owner that blocks l, or one of type LockNone.
 func (f *lockedFile) conflict(s cfs.SessionID, l *cfs.Lock) (found cfs.Lock) {
-	for _, x := range f.locks(s) {
+	for x := range f.locks(s) {
 		blocks := x.Owner != l.Owner && x.Start <= l.End && l.Start <= x.End && l.Type != cfs.LockNone && max(x.Type, l.Type) == cfs.LockWrite
-		if blocks && (found.Type == cfs.LockNone || x.Start < found.Start) {
+		if blocks && (found.Type == cfs.LockNone || byStart(x, found) < 0) {
 			found = x
 			found.Session = s
 		}
@@ -87,7 +94,7 @@ func (f *lockedFile) conflict(s cfs.SessionID, l *cfs.Lock) (found cfs.Lock) {
 
 // returnOps returns the operations that replace the lease by the locks under it.
 func (f *lockedFile) returnOps() (ops []cfs.Op) {
-	if locks := f.locks(f.session); len(locks) <= cfs.MaxLeasedLocks { // More are never under a lease.
+	if locks := slices.SortedFunc(f.locks(f.session), byStart); len(locks) <= cfs.MaxLeasedLocks { // More are never under a lease.
 		for _, l := range locks {
 			ops = append(ops, cfs.Op{Kind: cfs.OpLock, Ino: f.ino, Flags: cfs.LockUnderLease, Lock: l})
 		}

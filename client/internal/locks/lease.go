@@ -19,7 +19,7 @@ const (
 	// idleLease is how long a lease is kept without use, and crowdedLease the same near maxLeases.
 	idleLease    = time.Minute
 	crowdedLease = time.Second
-	// contestedFor is how long no lease is taken on a file after a recall.
+	// contestedFor is how long no lease is taken on a file after a recall or a refusal.
 	contestedFor = time.Second
 )
 
@@ -138,16 +138,12 @@ func (t *Table) returnLocked(files []*lockedFile) error {
 		if f.session == s.ID { // Otherwise the lease has ended with its session.
 			more = f.returnOps()
 		}
-		// A deleted file would fail the others, unless it has no locks.
-		if k > 0 && (len(more) > 1 || len(ops) >= commitqueue.MaxOps) {
+		if k > 0 && len(ops)+len(more) > commitqueue.MaxOps {
 			files = files[:k]
 			break
 		}
 		ops = append(ops, more...)
-		if f.beginChange(false); len(more) > 1 {
-			files = files[:k+1]
-			break
-		}
+		f.beginChange(false)
 	}
 	t.mu.Unlock()
 	var err error
@@ -273,7 +269,7 @@ func (t *Table) ClaimIDs() (ids []uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, f := range t.leases.sorted() {
-		if f.taking || len(f.locks(s)) > 0 {
+		if f.taking || f.strongest(s) != cfs.LockNone {
 			ids = append(ids, cfs.LockClaimID(f.ino, f.kind))
 		}
 	}

@@ -239,6 +239,8 @@ func (t *Table) end(s *session.Session, o *lockOwner, op *cfs.Op, res []cfs.Resu
 		f.session, f.lease, f.used = s.ID, f.strongest(s.ID), time.Now()
 	case keep && isUnknown(err), errors.Is(err, cfs.NoLease) && !op.Exclusive:
 		f.session, f.owed = s.ID, true
+	case keep: // A request for a lease runs alone, so the next ones do not ask.
+		t.leases.contested[f.ino] = time.Now()
 	}
 	t.leases.settle(f)
 }
