@@ -147,7 +147,7 @@ func (ls *leaderState) createServices(ctx context.Context, log serviceLog, raft 
 		Now: cfg.Clock.Now, PollInterval: controlInterval, SessionTimeout: cfg.SessionTimeout,
 		Metrics: cfg.Metrics.volumes, Logger: cfg.Logger,
 	})
-	ls.tenants = tenants.New(log, tenants.Config{SyncSessions: ls.syncGrant, Isolate: cfg.Isolate, ReadExtents: cfg.ReadExtents})
+	ls.tenants = tenants.New(log, tenants.Config{SyncSessions: ls.syncSelected, Isolate: cfg.Isolate, ReadExtents: cfg.ReadExtents})
 	ls.backups = backups.New(log, backups.Config{
 		NodeID: cfg.NodeID, Site: cfg.Site, Term: term, Now: cfg.Clock.Now,
 		MasterKeys: cfg.MasterKeys, ReadTimeout: cfg.backupReadTimeout, Logger: cfg.Logger,

@@ -22,11 +22,11 @@ const legacySyncTime = 7500 * time.Millisecond
 func (ls *leaderState) syncSessions(ctx context.Context) error {
 	ls.syncs.Add(1)
 	defer ls.syncs.Add(-1)
-	return ls.syncGrant(ctx, 0)
+	return ls.syncSelected(ctx, func(*fsm.Session) bool { return true })
 }
 
-// syncGrant is syncSessions for the sessions of a grant, or for all if that is 0.
-func (ls *leaderState) syncGrant(ctx context.Context, grant cfs.GrantID) error {
+// syncSelected is syncSessions for some sessions.
+func (ls *leaderState) syncSelected(ctx context.Context, selected func(*fsm.Session) bool) error {
 	open, err := control.Read(ls.host, fsm.Sessions)
 	if err != nil {
 		return err
@@ -36,7 +36,7 @@ func (ls *leaderState) syncGrant(ctx context.Context, grant cfs.GrantID) error {
 	defer l.cancel(&w)
 	l.mu.Lock()
 	for _, s := range open {
-		if !isService(s.Name) && (grant == 0 || s.Grant == grant) {
+		if !isService(s.Name) && selected(&s) {
 			l.t.Sync(&w, s.ID, l.now())
 		}
 	}

@@ -155,7 +155,7 @@ func (s *Service) closeVolumes(ctx context.Context, g *cfs.Grant, lost []cfs.Gra
 func (s *Service) sync(ctx context.Context, id cfs.GrantID, grace time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, grace)
 	defer cancel()
-	return s.cfg.SyncSessions(ctx, id) == nil
+	return s.cfg.SyncSessions(ctx, func(session *fsm.Session) bool { return session.Grant == id }) == nil
 }
 
 // store commits a grant, and updates its ChangedNS.

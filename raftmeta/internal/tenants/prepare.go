@@ -37,13 +37,8 @@ func (s *Service) prepare(ctx context.Context, g *cfs.Grant, had []cfs.GrantVolu
 			added = append(added, v)
 		}
 	}
-	if len(added) > 0 { // The checks must see the links that clients have buffered.
-		if err := s.cfg.SyncSessions(ctx, 0); err != nil {
-			return err
-		}
-	}
 	isolate := func(ctx context.Context, v *cfs.GrantVolume) error { return s.isolateTree(ctx, g, v.Root) }
-	for _, step := range []func(context.Context, *cfs.GrantVolume) error{s.checkLinks, s.convert, isolate} {
+	for _, step := range []func(context.Context, *cfs.GrantVolume) error{s.syncOwners, s.checkLinks, s.convert, isolate} {
 		for _, v := range added {
 			if err := step(ctx, v); err != nil {
 				return cfs.Errorf("", cfs.KindOf(err), "cannot grant %q: %w", v.Path, err)
@@ -107,6 +102,20 @@ func (s *Service) read(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 		return nil, cfs.ContextError(ctx, "")
 	}
 	return control.Read(s.log, func(r fsm.Reader) (*cfs.Answer, error) { return fsm.Read(r, q) })
+}
+
+// syncOwners waits for the links that clients have buffered in a tree. Those need the exclusive
+// leases of the file and the directory, so no other client is asked.
+func (s *Service) syncOwners(ctx context.Context, v *cfs.GrantVolume) error {
+	owners := map[cfs.SessionID]bool{}
+	err := s.walk(ctx, v.Root, func(a *cfs.Attr) error {
+		owners[a.Owner] = true
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return s.cfg.SyncSessions(ctx, func(session *fsm.Session) bool { return owners[session.ID] })
 }
 
 // checkLinks refuses a tree that shares a file with the outside.

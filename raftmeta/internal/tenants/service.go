@@ -15,9 +15,9 @@ import (
 
 // Config configures a Service.
 type Config struct {
-	// SyncSessions returns when a grant's clients have the current map and have committed their dirty
-	// data. Grant 0 stands for all clients.
-	SyncSessions func(context.Context, cfs.GrantID) error
+	// SyncSessions returns when the selected sessions have the current map and have committed their
+	// dirty data.
+	SyncSessions func(ctx context.Context, selected func(*fsm.Session) bool) error
 	// Isolate copies rows into stripes of their own volumes. It may leave out some.
 	Isolate func(context.Context, []cfs.MixedRow) error
 	// ReadExtents fills a buffer with the bytes of extents. A freed stripe is cfs.Stale.
