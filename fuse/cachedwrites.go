@@ -2,7 +2,10 @@ package fuse
 
 import (
 	"os"
+	"runtime"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -12,7 +15,7 @@ import (
 // other. The recall therefore drops the pages around that one. If the page is locked it holds no
 // valid data, and stays so after the reply.
 
-// lockedAfter is how long the invalidation of one page takes before the page counts as locked.
+// lockedAfter is how often the invalidation of one page is checked for a wait on the page's lock.
 const lockedAfter = 2 * time.Millisecond
 
 func pageBytes() uint64 { return uint64(os.Getpagesize()) }
@@ -103,15 +106,29 @@ func (k *caches) dropAround(i cfs.Ino, v *view, w *cachedWrite) {
 	if v.update(func() { filled = v.fills > v.dropped }); !filled {
 		return
 	}
-	started, done := make(chan struct{}), make(chan struct{})
+	k.dropUnlessLocked(func() { drop(page, pageBytes()) })
+}
+
+// dropUnlessLocked calls drop, and waits until it has returned or waits for a page's lock. On a
+// loaded machine, the time alone would not show that it has started.
+func (k *caches) dropUnlessLocked(drop func()) {
+	thread, done := make(chan uint32, 1), make(chan struct{})
 	go func() {
 		defer close(done)
-		close(started)
-		drop(page, pageBytes())
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		thread <- uint32(unix.Gettid())
+		drop()
 	}()
-	<-started
-	select {
-	case <-done:
-	case <-time.After(lockedAfter):
+	_, real := k.fs.threads.(procThreads)
+	for tid := <-thread; ; {
+		select {
+		case <-done:
+			return
+		case <-time.After(lockedAfter):
+		}
+		if !real || k.fs.foreignProc || goneOrBlocked(tid) {
+			return
+		}
 	}
 }

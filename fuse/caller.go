@@ -148,6 +148,12 @@ func goneOrFlagged(tid uint32, flags uint) bool {
 	return err != nil || stat.Flags&flags != 0
 }
 
+// goneOrBlocked reports whether a thread no longer exists or is in an uninterruptible sleep.
+func goneOrBlocked(tid uint32) bool {
+	status, err := statusOf(tid, "status")
+	return err != nil || bytes.HasPrefix(statusField(status, "State"), []byte("D"))
+}
+
 // pending reports whether a thread has a pending signal that it does not block. A thread that has
 // exited has none: its request is asynchronous.
 func pending(tid uint32) bool {
