@@ -68,6 +68,9 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out 
 	if err == nil && !owned {
 		kills, err = fs.overlayKillsPriv(r, mask)
 	}
+	if kills {
+		mask, err = fs.withoutSetgid(r, mask, &want)
+	}
 	if owned && fs.workDirs.isCopy(ino) {
 		mask &^= cfs.SetKillPriv
 	} else if err == nil && (owned || kills || mask&cfs.SetKillPriv != 0) {
@@ -217,6 +220,7 @@ func (fs *fileSystem) GetXAttr(cancel <-chan struct{}, h *gofuse.InHeader, name 
 	if err := checkXattr(name); err != nil {
 		return 0, r.end(err)
 	}
+	fs.workDirs.noteXattr(name)
 	ino := cfs.Ino(h.NodeId)
 	lacking := fs.absence(name)
 	if fs.isAbsent(lacking, ino) {
@@ -287,11 +291,18 @@ func (fs *fileSystem) SetXAttr(cancel <-chan struct{}, in *gofuse.SetXAttrIn, na
 		}
 	}
 	flags := in.Flags & (cfs.XattrCreate | cfs.XattrReplace)
-	if fs.setxattrExt && in.SetXAttrFlags&gofuse.SETXATTR_ACL_KILL_SGID != 0 {
+	if fs.setxattrExt && in.SetXAttrFlags&gofuse.SETXATTR_ACL_KILL_SGID != 0 ||
+		name == cfs.XattrACLAccess && fs.workDirs.inUse.Load() && fs.overlayKillsSetgid(r) {
 		flags |= cfs.XattrKillSgid
 	}
 	// The kernel's buffer is reused after the answer, and a command may be retried after an interrupt.
-	return r.end(gone(fs.xattrs.SetXattr(r, cred(&in.InHeader), cfs.Ino(in.NodeId), name, bytes.Clone(value), flags)))
+	set := func() error {
+		return fs.xattrs.SetXattr(r, cred(&in.InHeader), r.node, name, bytes.Clone(value), flags)
+	}
+	if name == cfs.XattrACLAccess {
+		return r.end(gone(fs.withModeRefresh(r, set)))
+	}
+	return r.end(gone(set()))
 }
 
 // RemoveXAttr removes an attribute.

@@ -36,6 +36,7 @@ func RunHelper() bool { return pageflush.RunHelper() }
 type flusher interface {
 	Prepare()
 	Flush(node uint64) error
+	Refresh(node uint64) error
 	Owns(tid uint32) bool
 	Close()
 }
@@ -43,10 +44,11 @@ type flusher interface {
 // noFlusher is the flusher of a mount that has none.
 type noFlusher struct{}
 
-func (noFlusher) Prepare()           {}
-func (noFlusher) Flush(uint64) error { return errors.ErrUnsupported }
-func (noFlusher) Owns(uint32) bool   { return false }
-func (noFlusher) Close()             {}
+func (noFlusher) Prepare()             {}
+func (noFlusher) Flush(uint64) error   { return errors.ErrUnsupported }
+func (noFlusher) Refresh(uint64) error { return errors.ErrUnsupported }
+func (noFlusher) Owns(uint32) bool     { return false }
+func (noFlusher) Close()               {}
 
 // modelFlusher serves a model of the kernel, which has no writable mappings.
 type modelFlusher struct{ noFlusher }

@@ -1,8 +1,11 @@
 package fuse
 
 import (
+	"slices"
 	"strconv"
+	"strings"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 
@@ -26,6 +29,8 @@ type workDirs struct {
 	// copies are the unnamed files in work directories. A copy-up sets the mode and the extended
 	// attributes of one before its owner, and expects that to keep set-ID bits and capabilities.
 	copies inoTable
+	// inUse is set once overlayfs has read one of its attributes, as it does for each inode.
+	inUse atomic.Bool
 }
 
 // shown records the mode of a directory in a reply. stored is set if the kernel cannot discard
@@ -53,23 +58,81 @@ func (w *workDirs) isCopy(ino cfs.Ino) bool {
 	return ok
 }
 
+// noteXattr records that an extended attribute is being read.
+func (w *workDirs) noteXattr(name string) {
+	if strings.HasPrefix(name, "trusted.overlay.") || strings.HasPrefix(name, "user.overlay.") {
+		w.inUse.Store(true)
+	}
+}
+
+// withModeRefresh calls setACL, and gives the kernel the new mode before the reply. overlayfs copies
+// the mode at that point without asking for it, and checks all later access against its copy.
+func (fs *fileSystem) withModeRefresh(r *request, setACL func() error) error {
+	if !fs.workDirs.inUse.Load() {
+		return setACL()
+	}
+	before, _ := fs.inodes.GetAttr(r, r.node)
+	if err := setACL(); err != nil {
+		return err
+	}
+	if after, err := fs.inodes.GetAttr(r, r.node); err != nil || after.Mode != before.Mode {
+		if err := fs.caches.flusher.Refresh(uint64(r.node)); err != nil {
+			fs.log.Warn("an overlayfs may go on using a file's old mode", "ino", uint64(r.node), "err", err)
+		}
+	}
+	return nil
+}
+
+// withoutSetgid returns mask, and updates want, so that a change also clears set-group-ID. The
+// groups in a request of overlayfs are not those of its caller.
+func (fs *fileSystem) withoutSetgid(r *request, mask cfs.SetMask, want *cfs.Attr) (cfs.SetMask, error) {
+	a, err := fs.inodes.GetAttr(r, r.node)
+	if err != nil || !a.IsRegular() || a.Mode&cfs.ModeSetgid == 0 {
+		return mask, err
+	}
+	want.Mode = a.Mode & cfs.ModePerm &^ cfs.ModeSetgid
+	return mask | cfs.SetMode, nil
+}
+
 // overlayKillsPriv reports whether a SETATTR has to clear set-ID bits although it does not say so.
 //
 // The kernel asks for that by the capabilities in effect, and overlayfs acts with those of the
 // process that mounted it. If its caller lacks CAP_FSETID, the only sign of a write is an empty
 // SETATTR before it. A truncation has no sign, so it counts only if /proc shows the caller.
 func (fs *fileSystem) overlayKillsPriv(r *request, mask cfs.SetMask) (bool, error) {
-	if r.cred.UID != 0 && !fs.idmap || mask != 0 && mask&(cfs.SetSize|cfs.SetKillPriv) != cfs.SetSize {
+	if r.cred.UID != 0 && !fs.idmap || mask != 0 && mask&(cfs.SetSize|cfs.SetKillPriv) != cfs.SetSize || fs.workDirs.isCopy(r.node) {
 		return false, nil
 	}
 	if setID, err := fs.HasSetID(r, r.node); err != nil || !setID {
 		return false, err
 	}
+	lacks, known := r.callerLacksFsetid()
+	return lacks || !known && mask == 0, nil
+}
+
+// overlayKillsSetgid reports whether an ACL has to clear set-group-ID although the request does not
+// say so. overlayfs asks for that in a way that FUSE does not pass on.
+func (fs *fileSystem) overlayKillsSetgid(r *request) bool {
+	a, err := fs.inodes.GetAttr(r, r.node)
+	if err != nil || !a.IsRegular() || a.Mode&cfs.ModeSetgid == 0 || fs.workDirs.isCopy(r.node) {
+		return false
+	}
+	status, _ := statusOf(r.pid, "status")
+	_, gid := fs.owners.show(a.UID, a.GID)
+	own := strings.Fields(string(statusField(status, "Gid"))) // The last is for file access.
+	member := len(own) > 0 && own[len(own)-1] == strconv.Itoa(int(gid)) || slices.Contains(parseGroups(status), gid)
+	lacks, known := r.callerLacksFsetid()
+	return !member && (lacks || !known)
+}
+
+// callerLacksFsetid reports whether the calling thread lacks CAP_FSETID, whichever credentials the
+// request has.
+func (r *request) callerLacksFsetid() (lacks, known bool) {
 	status, _ := statusOf(r.pid, "status")
 	caps, err := strconv.ParseUint(string(statusField(status, "CapEff")), 16, 64)
 	if err != nil {
-		return mask == 0, nil
+		return false, false
 	}
 	ours, _ := inOurUserNamespace(r.pid)
-	return !ours || caps&(1<<unix.CAP_FSETID) == 0, nil
+	return !ours || caps&(1<<unix.CAP_FSETID) == 0, true
 }

@@ -23,7 +23,7 @@ const overlayUser = 1234
 // overlayLower fills a directory of the lower layer.
 const overlayLower = `
 mkdir -p tree/sub gone/sub moved/sub read-only sticky late-dir
-for f in append rename replace unlink relink chmod link setid kept-id cut-id emptied-id grown-id late tree/sub/f gone/sub/f moved/sub/f sticky/f; do
+for f in append rename replace unlink relink chmod link setid kept-id cut-id emptied-id grown-id group-id acl-id late tree/sub/f gone/sub/f moved/sub/f sticky/f; do
 	echo $f >$f
 done
 ln -s append symlink; ln link link2; mkfifo fifo; chmod 1777 sticky
@@ -34,6 +34,8 @@ const overlayChanges = `
 echo more >>append; echo more >>tree/sub/f; echo more >>link; chmod 600 chmod fifo
 echo more >>setid; touch kept-id; truncate -s 2 cut-id; : >emptied-id; fallocate -l 9 grown-id
 rm -r late late-dir
+cp -p append copied; cp -a tree copied-tree; echo more >>group-id
+cp --attributes-only --preserve=mode kept-id acl-id
 mv rename renamed; echo new >tmp; mv tmp replace; mv symlink symlink2; mv moved tree/moved
 rm unlink; echo again >unlink; rm relink; ln append relink; ln -s x rename
 rm sticky/f; echo again >sticky/f
@@ -89,9 +91,12 @@ func TestOverlayUpperLayer(t *testing.T) {
 		shell(t, nil, local+"/lower/"+dir, overlayLower)
 	}
 	shell(t, nil, local, fmt.Sprintf("mkdir merged; chown -hR %d:%[1]d lower/user; chmod 4755 lower/*/*id", overlayUser))
+	shell(t, nil, local, "chgrp 0 lower/user/group-id lower/user/acl-id; chmod 2666 lower/*/group-id lower/*/acl-id")
 	capability := bin.LittleEndian.AppendUint64(nil, 1<<unix.CAP_NET_RAW<<32|0x02000001) // vfs_cap_data
 	capability = append(capability, make([]byte, 12)...)
-	must(t, unix.Setxattr(local+"/lower/root/kept-id", "security.capability", capability, 0))
+	for _, dir := range []string{"root", "user"} {
+		must(t, unix.Setxattr(local+"/lower/"+dir+"/kept-id", "security.capability", capability, 0))
+	}
 	user := &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: overlayUser, Gid: overlayUser}}
 	layers := func(dir, options string) string {
 		return fmt.Sprintf("lowerdir=%s/lower,upperdir=%s/upper,workdir=%[2]s/work,%s", local, dir, options)
@@ -107,6 +112,7 @@ func TestOverlayUpperLayer(t *testing.T) {
 				if change {
 					shell(t, nil, local+"/merged/root", overlayChanges)
 					shell(t, user, local+"/merged/user", overlayChanges)
+					shell(t, user, local+"/merged/root", "cat copied copied-tree/sub/f") // cp has set the modes by ACLs.
 					// With fresh attributes of the work directory, the daemon repeats the kernel's checks.
 					for _, step := range []string{"touch late", "mkdir -m 555 late-dir"} {
 						shell(t, nil, strings.Replace(dir, a.Point, b.Point, 1), "touch work/*")
@@ -115,8 +121,10 @@ func TestOverlayUpperLayer(t *testing.T) {
 					// The user has gained nothing outside the overlay.
 					shell(t, user, dir, "if mkdir work/work/x || touch upper/x; then exit 1; fi")
 				}
-				_, err := unix.Getxattr(local+"/merged/root/kept-id", "security.capability", nil)
-				must(t, err)
+				for _, dir := range []string{"root", "user"} {
+					_, err := unix.Getxattr(local+"/merged/"+dir+"/kept-id", "security.capability", nil)
+					must(t, err)
+				}
 				// The options show the features that the kernel has turned off.
 				granted := shell(t, nil, local, "grep ' "+local+"/merged ' /proc/mounts")
 				return strings.ReplaceAll(granted, dir, "") + shell(t, nil, local+"/merged", overlayListing)
@@ -127,6 +135,7 @@ func TestOverlayUpperLayer(t *testing.T) {
 	}
 
 	t.Run("user namespace", func(t *testing.T) {
+		shell(t, nil, local, fmt.Sprintf("chgrp %d lower/user/group-id lower/user/acl-id", overlayUser)) // Group 0 is not mapped.
 		ids := []syscall.SysProcIDMap{{HostID: overlayUser, Size: 1}}
 		rootless := &syscall.SysProcAttr{
 			Cloneflags: unix.CLONE_NEWUSER | unix.CLONE_NEWNS, UidMappings: ids, GidMappings: ids,

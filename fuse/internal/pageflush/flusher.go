@@ -110,12 +110,19 @@ func (f *Flusher) failPendingLocked() {
 }
 
 // Flush returns when the mount has answered the WRITE requests for the dirty pages of a node.
-func (f *Flusher) Flush(node uint64) error {
+func (f *Flusher) Flush(node uint64) error { return f.call(message{Value: node}) }
+
+// Refresh returns when the kernel has fetched the attributes of a node. It does not need the
+// inode's lock.
+func (f *Flusher) Refresh(node uint64) error { return f.call(message{Value: node, Refresh: true}) }
+
+func (f *Flusher) call(m message) error {
 	done := make(chan error, 1)
 	f.mu.Lock()
 	f.startLocked()
 	f.lastID++
-	if f.requests == nil || f.closed || len(f.pending) >= maxPending || binary.Write(f.requests, binary.NativeEndian, message{f.lastID, node}) != nil {
+	m.ID = f.lastID
+	if f.requests == nil || f.closed || len(f.pending) >= maxPending || binary.Write(f.requests, binary.NativeEndian, m) != nil {
 		f.mu.Unlock()
 		return ErrUnavailable
 	}

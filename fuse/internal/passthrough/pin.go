@@ -186,7 +186,10 @@ func (p *pin) resize(ctx context.Context, do func() (cfs.Attr, error)) (cfs.Attr
 
 func (p *pin) truncate(size uint64) error {
 	p.truncated = p.truncated || size > 0
-	p.hashes.invalidate(size, cfs.MaxFileSize)
+	// Pushing the last block again would count as a write, which removes capabilities.
+	if info, err := p.file.Stat(); err != nil || uint64(info.Size()) != size {
+		p.hashes.invalidate(size, cfs.MaxFileSize)
+	}
 	err := p.file.Truncate(int64(size))
 	p.resetTimes()
 	if s := p.shadow.Load(); s != nil {
