@@ -76,7 +76,7 @@ func withoutPath(err error) error {
 func explainCacheError(err error) error {
 	switch err {
 	case unix.EPERM:
-		return errors.New("permission denied: only the file's owner and root can drop it")
+		return errors.New("permission denied: only the file's owner and root can drop it, on a mount without the option idmap")
 	case unix.EBUSY:
 		return errors.New("the file is open for writing, or was modified or dropped during the fetch")
 	case unix.ENOSPC:

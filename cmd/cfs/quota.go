@@ -93,7 +93,7 @@ func readQuotas(path string, owners []cfs.OwnerQuota) (lines []quotaLine, _ erro
 		case errors.Is(err, syscall.ENOTTY), errors.Is(err, syscall.EOPNOTSUPP):
 			return nil, cfs.Errorf("", cfs.Unsupported, "the mount or its cluster is too old for user quotas: df shows the volume's quota")
 		case errors.Is(err, syscall.EPERM):
-			return nil, cfs.Errorf("", cfs.Permission, "only root can see the quota of %s %d", o.Kind, o.ID)
+			return nil, cfs.Errorf("", cfs.Permission, "only root can see the quota of %s %d, on a mount without the option idmap", o.Kind, o.ID)
 		case errors.Is(err, syscall.ESTALE):
 			return nil, cfs.Errorf("", cfs.NotFound, "%q is not in a volume that this mount can access", path)
 		case err != nil:

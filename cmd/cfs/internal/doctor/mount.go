@@ -155,9 +155,9 @@ func (m mount) checkReadAhead() Check {
 	switch {
 	case err != nil:
 		return Check{name, unknown, "cannot read " + m.readAheadSetting, "mount /sys"}
-	case kib <= kernelReadAheadKiB:
+	case kib == kernelReadAheadKiB:
 		return Check{name, off, "only " + units.Format(kib<<10),
-			fmt.Sprintf("as root, run: echo %d > %s", fuse.DefaultReadAheadBytes>>10, m.readAheadSetting)}
+			fmt.Sprintf("unless --read-ahead has set that, run as root: echo %d > %s", fuse.DefaultReadAheadBytes>>10, m.readAheadSetting)}
 	}
 	return Check{name, on, units.Format(kib << 10), ""}
 }
