@@ -110,8 +110,9 @@ type moveOffer struct {
 func (m *movedDirs) lock() {
 	m.mu.Lock()
 	if m.open.Load() > 0 {
-		m.offers = slices.DeleteFunc(m.offers, func(o moveOffer) bool { return time.Since(o.made) > offerTTL })
-		maps.DeleteFunc(m.retrying, func(_ uint32, at time.Time) bool { return time.Since(at) > retryWindow })
+		now := time.Now()
+		m.offers = slices.DeleteFunc(m.offers, func(o moveOffer) bool { return now.Sub(o.made) > offerTTL })
+		maps.DeleteFunc(m.retrying, func(_ uint32, at time.Time) bool { return now.Sub(at) > retryWindow })
 	}
 }
 

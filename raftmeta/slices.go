@@ -47,15 +47,15 @@ func (l *leases) awaitTurnLocked(ctx context.Context, id cfs.SessionID, dir cfs.
 
 // updateSlicesLocked reports an ended change to the time slices of its directories.
 func (ch *change) updateSlicesLocked() {
-	slices, id, now := &ch.l.t.Slices, ch.cmd.Session, ch.l.now()
+	turns, id, now := &ch.l.t.Slices, ch.cmd.Session, ch.l.now()
 	for i := range ch.cmd.Ops {
 		switch op := &ch.cmd.Ops[i]; {
 		case op.Kind == cfs.OpAcquire && op.Exclusive:
-			slices.Start(id, op.Ino, now)
+			turns.Start(id, op.Ino, now)
 		case op.Kind == cfs.OpSurrender:
-			slices.End(id, op.Ino, now)
+			turns.End(id, op.Ino, now)
 		case ch.Owner && op.Kind.Recalls(cfs.RecallsEntry):
-			slices.Count(id, op.Dir, now)
+			turns.Count(id, op.Dir, now)
 		}
 	}
 }

@@ -25,10 +25,11 @@ const (
 	// maxInterruptions is how often other sessions may recall the lease within memberFor. A new
 	// member does so a few times before its first change, so it resets the count.
 	maxInterruptions = 8
-	// The baseline is measured for minProbe. That doubles after each failed rotation, up to maxProbe.
-	// The first slice could not start sooner anyway: the members' kernels have cached entries from
-	// before, and cannot invalidate them while a change waits for its turn.
+	// The baseline is measured for minProbe. The first slice could not start sooner anyway: the
+	// members' kernels have cached entries from before, and cannot invalidate them while a change
+	// waits for its turn.
 	minProbe = 250 * time.Millisecond
+	// The time doubles after each failed rotation, up to maxProbe.
 	maxProbe = 16 * time.Second
 	// minBaseline is the lowest rate of changes, per second, at which slices are tried.
 	minBaseline = 100
@@ -199,9 +200,8 @@ func (s *TimeSlices) reset(now time.Duration) {
 	s.dirs = map[cfs.Ino]*rotation{}
 }
 
-// Admit reports whether a session's request may use a directory now, by returning a nil channel.
-// Otherwise the caller must wait until the channel is closed or the timeout has passed, and call
-// Admit again.
+// Admit returns a nil channel if a session's request may use a directory now. Otherwise the caller
+// must wait until the channel is closed or the timeout has passed, and call Admit again.
 func (s *TimeSlices) Admit(id cfs.SessionID, dir cfs.Ino, now time.Duration) (moved <-chan struct{}, timeout time.Duration) {
 	r := s.dirs[dir]
 	if !r.isRotating() {
