@@ -40,7 +40,7 @@ const unixPrefix = "unix:"
 func Listen(addr string) (net.Listener, error) {
 	op := "listen on " + addr
 	lc := net.ListenConfig{KeepAliveConfig: keepAlive()}
-	lc.SetMultipathTCP(false) // No client uses it, and its sockets refuse zero-copy sends.
+	lc.SetMultipathTCP(false) // No client uses it.
 	path, isUnix := strings.CutPrefix(addr, unixPrefix)
 	if !isUnix {
 		if _, err := net.ResolveTCPAddr("tcp", addr); err != nil {

@@ -68,7 +68,7 @@ func (s *readLoops) pick() *readLoop {
 }
 
 func (s *readLoops) start() *readLoop {
-	l, ready := &readLoop{done: make(chan struct{}), tasks: map[uint32]loopTask{}}, make(chan struct{})
+	l, ready := &readLoop{done: make(chan struct{}), conns: map[uint32]*loopConn{}}, make(chan struct{})
 	go func() {
 		defer close(l.done)
 		err := iopath.RunLoop(iopath.LoopConfig{Entries: readLoopEntries, CPU: iopath.AnyCPU}, func(ring *iopath.Loop) (iopath.LoopHandler, error) {
@@ -99,23 +99,15 @@ func (s *readLoops) close() {
 	}
 }
 
-// stopTag ends a loop. Tasks have smaller tags.
+// stopTag ends a loop. Connections have smaller tags.
 const stopTag = 1 << 31
-
-// loopTask is work on a loop. Its methods run on the loop's thread.
-type loopTask interface {
-	// start queues the first operation.
-	start(tag uint32)
-	// complete takes the result of an operation.
-	complete(res int)
-}
 
 type readLoop struct {
 	ring *iopath.Loop
 	done chan struct{}
 
 	mu      sync.Mutex
-	tasks   map[uint32]loopTask
+	conns   map[uint32]*loopConn
 	lastTag uint32
 }
 
@@ -128,16 +120,16 @@ func (l *readLoop) ended() bool {
 	}
 }
 
-// add starts a task, which calls remove when it ends.
-func (l *readLoop) add(t loopTask) error {
+// add starts to serve a connection. The caller calls remove when the loop has returned it.
+func (l *readLoop) add(c *loopConn) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for used := true; used; used = l.tasks[l.lastTag] != nil {
+	for used := true; used; used = l.conns[l.lastTag] != nil {
 		l.lastTag = (l.lastTag + 1) % stopTag
 	}
 	err := l.ring.Post(l.lastTag)
 	if err == nil {
-		l.tasks[l.lastTag] = t
+		l.conns[l.lastTag] = c
 	}
 	return err
 }
@@ -145,13 +137,13 @@ func (l *readLoop) add(t loopTask) error {
 func (l *readLoop) remove(tag uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.tasks, tag)
+	delete(l.conns, tag)
 }
 
-func (l *readLoop) task(tag uint32) loopTask {
+func (l *readLoop) conn(tag uint32) *loopConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.tasks[tag]
+	return l.conns[tag]
 }
 
 // Posted implements iopath.LoopHandler.
@@ -160,8 +152,8 @@ func (l *readLoop) Posted(tag uint32) {
 		l.ring.Stop()
 		return
 	}
-	l.task(tag).start(tag)
+	l.conn(tag).start(tag)
 }
 
 // Answered implements iopath.LoopHandler.
-func (l *readLoop) Answered(tag uint32, res int32) { l.task(tag).complete(int(res)) }
+func (l *readLoop) Answered(tag uint32, res int32) { l.conn(tag).complete(int(res)) }

@@ -147,9 +147,8 @@ type Server struct {
 	next chan *call   // for a goroutine that has nothing to do
 	idle atomic.Int32 // how many have not
 
-	handshakes      chan struct{} // one for each that is being computed
-	helloWithin     time.Duration // helloTimeout, but in tests
-	zeroCopyLocally bool          // set by tests
+	handshakes  chan struct{} // one for each that is being computed
+	helloWithin time.Duration // helloTimeout, but in tests
 
 	mu        sync.Mutex
 	closed    bool

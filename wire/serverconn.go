@@ -122,7 +122,6 @@ func (c *serverConn) run() {
 	c.w.close(cfs.E("", cfs.Unavailable, err))
 	c.wg.Wait()
 	c.w.writing.Wait()
-	c.w.zeroCopy.wait()
 	switch {
 	case errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) || errors.Is(err, context.Canceled) || refused:
 		log.Debug("connection closed")
@@ -188,7 +187,6 @@ func (c *serverConn) greeted() error {
 	c.raw.SetDeadline(time.Time{})
 	c.r.fixed = false
 	c.peer = peer
-	c.w.zeroCopy = newZeroCopySender(c)
 	c.greetedPeer.Store(peer)
 	return nil
 }
@@ -458,14 +456,7 @@ func (k *call) written(err error) {
 	if k.err == nil {
 		k.err = err
 	}
-	if z := k.c.w.zeroCopy; z != nil && k.done != nil { // The window opens before the buffer is free.
-		pinned := k.room.pinned
-		k.room.pinned = 0
-		z.after(func() {
-			k.done()
-			k.c.s.replies.pinned.Add(-pinned)
-		})
-	} else if k.done != nil {
+	if k.done != nil {
 		k.done()
 	}
 	k.c.answers.release(k.room)

@@ -89,11 +89,10 @@ func (p *framePool) free(f *outFrame) {
 // meanwhile, all in one system call. Frames in it are bounded by the calls in
 // flight and, one-way frames, by the backlog.
 type frameWriter struct {
-	conn     net.Conn
-	zeroCopy *zeroCopySender // or nil
-	frames   *framePool
-	broken   func(error)   // called once, when a write has failed
-	slots    chan struct{} // taken by the calls in flight
+	conn   net.Conn
+	frames *framePool
+	broken func(error)   // called once, when a write has failed
+	slots  chan struct{} // taken by the calls in flight
 
 	mu      sync.Mutex
 	busy    bool
@@ -220,22 +219,8 @@ func (w *frameWriter) write(batch []*outFrame) error {
 	w.parts = w.parts[:0]
 	for _, f := range batch {
 		w.parts = append(w.parts, f.buf)
-		if len(f.payload) != 1 || !w.zeroCopy.takes(f.payload[0]) {
-			w.parts = append(w.parts, f.payload...)
-			continue
-		}
-		if err := w.writeParts(); err != nil {
-			return err
-		}
-		if err := writeSteadily(w.zeroCopy, &net.Buffers{f.payload[0]}); err != nil {
-			return err
-		}
-		w.parts = w.parts[:0]
+		w.parts = append(w.parts, f.payload...)
 	}
-	return w.writeParts()
-}
-
-func (w *frameWriter) writeParts() error {
 	if s, ok := w.conn.(*secured); ok {
 		err := s.writeParts(w.parts)
 		clear(w.parts)
