@@ -37,7 +37,8 @@
 // the other side is; without one they are plain, and a peer is whoever it says. The certificate is judged after the handshake
 // and before the hello is answered, so that a refusal is an error in words. ServerConfig.Allow decides what a
 // peer may ask for before anything of the request is taken in; Cut ends connections of those who may not be here any more.
-// Over a unix socket the kernel says who is there.
+// Over a unix socket the kernel says who is there. A Pool replaces a TLS connection before its keys
+// are used up (keylimit.go).
 //
 // Errors: a call fails with a *cfs.Error. One that the server answered holds a
 // *RemoteError; one that the connection broke under has kind cfs.Unavailable,
@@ -47,6 +48,6 @@
 //
 // Reading order: frame.go (the header), reader.go and writer.go (frames on a
 // socket), conn.go (calls), server.go
-// (requests), oneway.go, security.go, pool.go, leader.go, net.go (the one place
+// (requests), oneway.go, security.go, tlsconn.go, pool.go, leader.go, net.go (the one place
 // where connections are made and accepted), convert*.go (cfs <-> wirepb).
 package wire

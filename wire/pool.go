@@ -46,9 +46,10 @@ type Pool struct {
 	closed    bool
 	gone      func(*Peer) error // of the last Cut; nil for none
 	addrs     map[string]*poolAddr
-	serials   int         // serial connections to all addresses
-	sweep     *time.Timer // closes idle ones; nil if there are none
-	idleSweep *time.Timer // runs sweepIdle; nil if there is no connection that it could close
+	retired   []*retiredConn // replaced, and not closed yet
+	serials   int            // serial connections to all addresses
+	sweep     *time.Timer    // closes idle ones; nil if there are none
+	idleSweep *time.Timer    // runs sweepIdle; nil if there is no connection that it could close
 }
 
 // poolAddr is the connections to one address.
@@ -173,7 +174,7 @@ func (p *Pool) Call(ctx context.Context, addr string, op Op, req proto.Message, 
 }
 
 // Conn returns a connection to addr for small calls. The pool still owns it, but never closes it as
-// idle.
+// idle. The pool may replace it, so a caller should not keep it between calls.
 func (p *Pool) Conn(ctx context.Context, addr string) (*Conn, error) {
 	s, err := p.slot(addr, 0)
 	if err != nil {
@@ -248,6 +249,10 @@ func (p *Pool) addr(addr string) (*poolAddr, error) {
 // being made, which begins here. The caller holds p.mu.
 func (p *Pool) ready(addr string, s *poolSlot) (*Conn, error) {
 	if s.alive() {
+		if s.dialing == nil && needsSuccessor(s.conn.nc) && !time.Now().Before(s.retryAt) {
+			s.dialing = make(chan struct{})
+			go p.dial(addr, s, connPlain)
+		}
 		return s.conn, nil
 	}
 	s.conn = nil
@@ -283,7 +288,12 @@ func (p *Pool) dial(addr string, s *poolSlot, kind connKind) {
 			c = nil
 		}
 	}
-	s.conn, s.err = c, err
+	switch s.err = err; {
+	case !s.alive():
+		s.conn = c
+	case err == nil: // c is a successor. Without one, the old connection stays in use.
+		p.retired, s.conn = append(p.retired, &retiredConn{Conn: s.conn}), c
+	}
 	s.flushEarly()
 	if err == nil {
 		if s.backoff = 0; p.idleSweep == nil {
@@ -312,6 +322,9 @@ func (p *Pool) Close() error {
 		p.idleSweep.Stop()
 	}
 	p.closeIdleSerialLocked(func(*serialConn) bool { return true })
+	for _, r := range p.retired {
+		r.Close()
+	}
 	for _, a := range p.addrs {
 		for i := range a.slots {
 			if c := a.slots[i].conn; c != nil {

@@ -16,7 +16,8 @@ const idleTimeout = 15 * time.Second
 func (p *Pool) sweepIdle() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	open := false
+	p.closeRetiredLocked()
+	open := len(p.retired) > 0
 	for _, a := range p.addrs {
 		for i := range a.slots {
 			s := &a.slots[i]
@@ -37,8 +38,8 @@ func (p *Pool) sweepIdle() {
 	}
 }
 
-// isEviction reports whether a call failed because the server had closed the connection as idle.
-// The server has not executed the request.
+// isEviction reports whether a call failed because the server had closed the connection as idle, or
+// had drained it. The server has not executed the request.
 func isEviction(err error) bool {
 	remote, ok := errors.AsType[*RemoteError](err)
 	return ok && remote.Text == textEvict && cfs.KindOf(err) == cfs.Unavailable

@@ -36,7 +36,7 @@ func (l *Leader) Relayed() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	a := p.addrs[l.Addr()]
-	return a != nil && a.slots[0].alive() && a.slots[0].conn.relayed
+	return a != nil && a.slots[0].alive() && a.slots[0].conn.via != ""
 }
 
 // fallback is a Network that uses a relay if a direct connection fails.
@@ -74,7 +74,9 @@ func (f *fallback) Dial(ctx context.Context, addr string) (net.Conn, error) {
 func (p *Pool) dialSlot(addr string, s *poolSlot, kind connKind) (*Conn, error) {
 	p.mu.Lock()
 	f := &fallback{cfg: p.cfg, via: p.addrs[addr].via, persistent: s.backoff >= maxBackoff}
-	p.addrs[addr].via = ""
+	if p.addrs[addr].via = ""; s.conn != nil { // A successor may need the same relay.
+		f.via = s.conn.via
+	}
 	p.mu.Unlock()
 	cfg := p.cfg
 	if f.via != "" {
@@ -82,7 +84,7 @@ func (p *Pool) dialSlot(addr string, s *poolSlot, kind connKind) (*Conn, error) 
 	}
 	c, err := dialConn(p.ctx, addr, cfg, kind)
 	if err == nil && f.used {
-		c.relayed = true
+		c.via = f.via
 		go p.closeWhenReachable(addr, c)
 	}
 	return c, err

@@ -70,12 +70,13 @@ func (p *Pool) addSerial(addr string, s *serialConns) {
 	}
 }
 
-// putSerial returns a connection to the pool, or closes it if broken is not nil.
+// putSerial returns a connection to the pool, or closes it if broken is not nil or its key is
+// half used.
 func (p *Pool) putSerial(addr string, c *serialConn, broken error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := &p.addrs[addr].serial
-	if broken != nil || p.closed || p.gone != nil && p.gone(c.peer) != nil {
+	if broken != nil || needsSuccessor(c.nc) || p.closed || p.gone != nil && p.gone(c.peer) != nil {
 		p.closeSerialLocked(s, c)
 		return
 	}

@@ -253,6 +253,9 @@ func (c *serverConn) frame(h *header) error {
 		c.mu.Unlock()
 		return nil
 	}
+	if err := c.checkKey(); err != nil {
+		return err
+	}
 	if err := c.acquire(); err != nil {
 		return err
 	}

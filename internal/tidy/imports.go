@@ -61,8 +61,7 @@ var importTable = []row{
 	{"raftmeta/lease", []string{"internal/stride", "cfs"}, "the table is pure: a transcript says all that it does"},
 	{"raftmeta/fsm", []string{"perm", "internal/layout", "internal/placement", "internal/repl", "cfs"}, "the machine is pure: every replica and every replay computes the same state"},
 
-	{"wire/internal/tlsrecord", nil, "only the framing of TLS"},
-	{"wire", []string{"wire/internal/tlsrecord", "wire/wirepb", "iopath", "internal/optrace", "internal/planted", "internal/version", "cfs"}, "a mechanism: frames and connections, not what they are for"},
+	{"wire", []string{"wire/wirepb", "iopath", "internal/optrace", "internal/planted", "internal/version", "cfs"}, "a mechanism: frames and connections, not what they are for"},
 	{"wire/wirepb", nil, "generated messages are a leaf"},
 	{"perm", []string{"cfs"}, "servers and front ends check permissions by the same rules"},
 	{"ec", []string{"cfs"}, "pure arithmetic"},
@@ -144,7 +143,7 @@ var moduleTable = []module{
 	{"github.com/parquet-go/parquet-go", []string{"mgmt"}, "the index is Parquet, written without cgo"},
 	{"go.opentelemetry.io/proto/otlp", []string{"node/internal/otlp"}, "the messages of the trace export"},
 	{"golang.org/x/net", []string{"node/internal/otlp"}, "the syntax of HTTP headers"},
-	{"golang.org/x/crypto", []string{"internal/verify/smb2client", "deploy/internal/aws", "deploy/internal/sshhost", "wire/internal/tlsrecord"}, "MD4 for NTLM, the SSH client of cfs-dev, and ChaCha20 for TLS"},
+	{"golang.org/x/crypto", []string{"internal/verify/smb2client", "deploy/internal/aws", "deploy/internal/sshhost"}, "MD4 for NTLM, and the SSH client of cfs-dev"},
 	{"github.com/getkin/kin-openapi", nil, "for tests"},
 	{"github.com/cockroachdb/datadriven", nil, "for tests"},
 	{"github.com/anishathalye/porcupine", []string{"internal/verify/linear"}, "the linearizability checker"},
