@@ -73,6 +73,14 @@ func (n *inode) sync(ctx context.Context) error {
 	return n.c.queue.Await(ctx, n.ino)
 }
 
+// awaitCommit waits until no commit is in flight, or ctx ends. A flush does not wait for one that
+// only returns the lease.
+func (n *inode) awaitCommit(ctx context.Context) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	_ = n.waitLocked(ctx, func() bool { return n.commit == nil })
+}
+
 // waitLocked waits until the inode's commits make done return true.
 func (n *inode) waitLocked(ctx context.Context, done func() bool) error {
 	if done() {

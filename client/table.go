@@ -180,6 +180,7 @@ func (c *Client) release(n *inode) {
 			if err := n.flush(c.ctx); err != nil {
 				c.log.Warn("data written before a close was lost", "ino", uint64(n.ino), "err", err)
 			}
+			n.awaitCommit(c.ctx)
 			c.release(n)
 		})
 		return
