@@ -114,6 +114,12 @@ const MaxFates = 1024
 // MaxAhead bounds the inodes that are opened with another.
 const MaxAhead = 64
 
+// MaxAheadExtents bounds the extents of such an inode.
+const MaxAheadExtents = 64
+
+// MaxSnapshotPage replaces MaxAhead for a listing in a snapshot that has no Query.Session.
+const MaxSnapshotPage = 1024
+
 // MaxQueryNames bounds Query.Names.
 const MaxQueryNames = 1024
 
@@ -149,7 +155,8 @@ type Query struct {
 	// Ahead, of QueryExtents, are inodes that the session may read next, at most MaxAhead.
 	Ahead []Ino
 	// OpenListed makes QueryReadDir open that many of the first regular files for the session, up
-	// to MaxAhead. In QueryLookup, any value above 0 opens the file that is found.
+	// to MaxAhead. In QueryLookup, any value above 0 opens the file that is found. Without a Session,
+	// only files in snapshots are returned, and a listing by name may end where they stop fitting.
 	OpenListed uint32
 	Lock       Lock
 	Index      uint64
@@ -194,9 +201,13 @@ func (q *Query) Next(a *Answer) []Ino {
 	if q.Kind != QueryReadDir {
 		return q.Ahead
 	}
+	limit := min(q.OpenListed, MaxAhead)
+	if q.Session == 0 && q.Dir.IsSnapshot() {
+		limit = min(q.OpenListed, MaxSnapshotPage)
+	}
 	var files []Ino
 	for i := range a.Entries {
-		if len(files) == int(min(q.OpenListed, MaxAhead)) {
+		if len(files) == int(limit) {
 			break
 		}
 		if a.Entries[i].Mode&ModeType == ModeRegular {

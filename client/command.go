@@ -163,6 +163,14 @@ func (c *Client) reread(i cfs.Ino) {
 
 // askLeased is like ask, and requests leases. The answer may be cached under the grant.
 func (c *Client) askLeased(ctx context.Context, q *cfs.Query) (*cfs.Answer, metacache.Grant, error) {
+	if s := c.snapshot.Load(); s != nil && s.cache.Covers(q) {
+		return s.ask(ctx, q)
+	}
+	return c.askWithLeases(ctx, q)
+}
+
+// askWithLeases is askLeased without the SnapshotLease.
+func (c *Client) askWithLeases(ctx context.Context, q *cfs.Query) (*cfs.Answer, metacache.Grant, error) {
 	defer c.queue.NoteQuery(time.Now())
 	// Wait before the grant is taken: queued operations that commit after that would void it.
 	if err := c.queue.AwaitQuery(ctx, q); err != nil {

@@ -37,6 +37,11 @@ func (c *Client) fetchPage(ctx context.Context, q *cfs.Query) (*metacache.Page, 
 	if err != nil {
 		return nil, err
 	}
+	return c.cachePage(q, a, g, maxFetchedAhead), nil
+}
+
+// cachePage caches the answer to a listing query, and prefetches up to dataBytes of its opened files.
+func (c *Client) cachePage(q *cfs.Query, a *cfs.Answer, g metacache.Grant, dataBytes uint64) *metacache.Page {
 	p := &metacache.Page{After: metacache.Pos{Order: metacache.ByName, Name: q.Name}, Entries: a.Entries, More: a.More && len(a.Entries) > 0,
 		Parent: a.Dir.Ino, Gen: a.Attr.Gen, Grant: g}
 	if a.ByCookie {
@@ -51,9 +56,9 @@ func (c *Client) fetchPage(ctx context.Context, q *cfs.Query) (*metacache.Page, 
 			e.Attr = nil // Readers get them from the cache, while the lease lasts.
 		}
 	}
-	c.keepAhead(a, g, maxFetchedAhead)
+	c.keepAhead(a, g, dataBytes)
 	c.cache.AddPage(q.Dir, p, len(q.Names) == 0, c.leases.State().LeaseGen, c.inodes.holdsLease(q.Dir))
-	return p, nil
+	return p
 }
 
 // readPage returns the entries that follow a position in cookie or name order.

@@ -57,8 +57,12 @@ func (c *Client) Open(ctx context.Context, i cfs.Ino, flags int) (*File, error) 
 		c.lookupOpens.opened(i)
 	}
 	err := c.removals.wait(ctx, i)
-	if err == nil && !f.n.reopen() {
+	asked := err == nil && !f.n.reopen()
+	if asked {
 		err = f.n.opened(ctx, next)
+	}
+	if err == nil && !f.writes() && len(next) == 0 {
+		c.bulkOpens.opened(ctx, f.n, asked)
 	}
 	if err == nil && f.writes() { // Its writes must not count as older than an absence that is over.
 		c.sessions.AwaitHeartbeat(ctx)

@@ -15,6 +15,9 @@ import (
 
 // Lookup finds a name in a directory.
 func (c *Client) Lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr, error) {
+	if s := c.snapshot.Load(); s.contains(dir) {
+		return s.lookup(ctx, dir, name)
+	}
 	before := c.cache.Clock()
 	i, known := c.local.name(dir, name)
 	if known && i == 0 {
@@ -30,6 +33,7 @@ func (c *Client) Lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr
 		if ok {
 			c.statAhead.hit(dir)
 			c.fileLeases.noteLookup(dir, name, &a)
+			c.bulkOpens.noteLookup(dir, &a, false)
 			return a, nil
 		}
 	}
@@ -37,8 +41,12 @@ func (c *Client) Lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr
 	if found := err == nil; found || errors.Is(err, cfs.NotFound) {
 		if !c.prefetchNumbered(ctx, dir, name, found) && found {
 			c.prefetchAttrs(ctx, dir, name, a.Ino)
+			c.bulkOpens.noteLookup(dir, &a, true)
 		}
 		c.fileLeases.noteLookup(dir, name, &a)
+	}
+	if a.IsRegular() && a.Owner != 0 && a.Owner != c.Session() {
+		c.foreignRemovals.noteLookup(dir, name)
 	}
 	return a, err
 }
@@ -288,6 +296,7 @@ func (c *Client) doNaming(ctx context.Context, cred cfs.Cred, op cfs.Op, then ..
 // Unlink removes a name that is not a directory. An inode that this client has
 // open stays until it is closed.
 func (c *Client) Unlink(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) error {
+	c.recallNeighbors(ctx, dir, name)
 	if ok, err := c.writeBehind.remove(ctx, cred, cfs.OpUnlink, dir, name); ok || err != nil {
 		return err
 	}

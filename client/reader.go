@@ -59,7 +59,7 @@ func (n *inode) read(ctx context.Context, p []byte, off uint64) (int, error) {
 				break
 			}
 		}
-		if errors.Is(err, stripeio.ErrShardMissing) && try < maxRefetch {
+		if err != nil && try < maxRefetch && n.mayHaveMoved(ctx, err) {
 			n.dropExtents()
 			// Or the stripe is where it was and the shard has moved.
 			if err := n.c.maps.Refresh(ctx); err != nil {
@@ -78,6 +78,11 @@ func (n *inode) read(ctx context.Context, p []byte, off uint64) (int, error) {
 			return int(min(uint64(want), left)), nil
 		}
 	}
+}
+
+// mayHaveMoved reports whether a read may have failed because the cached extents are outdated.
+func (n *inode) mayHaveMoved(ctx context.Context, err error) bool {
+	return ctx.Err() == nil && n.c.snapshot.Load().forgetExtents(n.ino) || errors.Is(err, stripeio.ErrShardMissing)
 }
 
 // span is the range [off, end) of a file.

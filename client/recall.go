@@ -14,7 +14,7 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 	var above func(Observer)
 	switch wire.RecallKind(r.Kind) {
 	case wire.RecallAttr:
-		if r.Idle {
+		if c.snapshot.Load().recalled(i); r.Idle {
 			ack.Kind = uint32(c.probe(epoch, i))
 			break
 		}

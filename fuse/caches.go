@@ -79,6 +79,9 @@ func (k *caches) now() uint64 { return uint64(time.Since(k.born)) }
 
 // attrTTL is how long the kernel may keep an inode's attributes; they become the newest known.
 func (fs *fileSystem) attrTTL(a *cfs.Attr) time.Duration {
+	if fs.snapshot != nil {
+		return fs.snapshot.attrTTL(a)
+	}
 	ttl := fs.leasedTTL(a)
 	if fs.pass.Overlay(a) {
 		return 0 // no lease covers those of the local file, and nothing recalls them when it goes

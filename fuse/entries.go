@@ -280,6 +280,9 @@ func (c *entryCache) invalidate(notify func(entryKey) error, grants map[cfs.Ino]
 // entryTimeout returns how long the kernel may cache that a name resolves to inode i, or to nothing
 // if i is 0.
 func (fs *fileSystem) entryTimeout(r *request, k entryKey, i cfs.Ino) time.Duration {
+	if fs.snapshot != nil {
+		return snapshotTTL
+	}
 	if _, ttl := fs.LeasedName(k.dir, k.name); ttl <= 0 || r.standIn != 0 {
 		return 0
 	}

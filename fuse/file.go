@@ -11,7 +11,6 @@ import (
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
-	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
@@ -127,6 +126,9 @@ func (fs *fileSystem) abandon(r *request, h *openFile, err error) error {
 
 // Open opens a file, and truncates it if the flags have O_TRUNC.
 func (fs *fileSystem) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
+	if fs.snapshot.skipsOpens() {
+		return gofuse.ENOSYS // The kernel sends no further OPEN, and no RELEASE.
+	}
 	r := fs.begin(opOpen, cancel, &in.InHeader)
 	if fs.caches.flusher.Owns(in.Pid) {
 		out.Fh, out.OpenFlags = flusherHandle, gofuse.FOPEN_KEEP_CACHE|gofuse.FOPEN_DIRECT_IO|gofuse.FOPEN_NOFLUSH
@@ -285,16 +287,32 @@ func (fs *fileSystem) handleForWrite(r *request, fh uint64) (*openFile, error) {
 // Read reads into buf, which is what goes back to the kernel.
 func (fs *fileSystem) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.ReadResult, gofuse.Status) {
 	r := fs.begin(opRead, cancel, &in.InHeader)
-	h, err := fs.handle(in.Fh)
+	var n int
+	var err error
+	if fs.snapshot.skipsOpens() {
+		n, err = fs.snapshot.readers.read(r, buf, in.Offset)
+	} else {
+		n, err = fs.readHandle(r, in, buf)
+	}
 	if err != nil {
 		return nil, r.end(err)
+	}
+	fs.metrics.bytes.read.Add(float64(n))
+	fs.users.Read(in.Uid, n)
+	return gofuse.ReadResultData(buf[:n]), r.end(nil)
+}
+
+func (fs *fileSystem) readHandle(r *request, in *gofuse.ReadIn, buf []byte) (int, error) {
+	h, err := fs.handle(in.Fh)
+	if err != nil {
+		return 0, err
 	}
 	if h.usesPages(in.Flags) {
 		fs.caches.pages.begin(h.ino)
 		defer fs.caches.pages.end(h.ino)
 	}
 	if err := h.pass.Push(r, in.Offset, uint64(len(buf))); err != nil {
-		return nil, r.end(err)
+		return 0, err
 	}
 	direct := in.ReadFlags&gofuse.READ_LOCKOWNER != 0 // Only direct reads name an owner.
 	if direct {
@@ -304,18 +322,13 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte
 		h.view.filled()
 	}
 	n, err := h.pass.Read(r, h.file, buf, in.Offset)
-	if err != nil {
-		return nil, r.end(err)
-	}
-	fs.metrics.bytes.read.Add(float64(n))
-	fs.users.Read(in.Uid, n)
-	if !direct {
+	if err == nil && !direct {
 		fs.caches.pagesFilled(h.ino)
 		if n < len(buf) {
 			h.view.readShort(in.Offset + uint64(n))
 		}
 	}
-	return gofuse.ReadResultData(buf[:n]), r.end(nil)
+	return n, err
 }
 
 // usesPages reports that the kernel has pages locked for a READ or WRITE with these flags. Where a handle is read and written past
@@ -413,6 +426,9 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *gofuse.FlushIn) gofuse.S
 	if in.Fh == flusherHandle {
 		return gofuse.OK
 	}
+	if fs.snapshot.skipsOpens() {
+		return gofuse.ENOSYS
+	}
 	r := fs.begin(opFlush, cancel, &in.InHeader)
 	h, err := fs.handle(in.Fh)
 	if err == nil && h.writes() {
@@ -440,7 +456,7 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *gofuse.FlushIn) gofuse.S
 // Fsync makes the file durable; fdatasync(2) is no cheaper, since the data is
 // found through the metadata.
 func (fs *fileSystem) Fsync(cancel <-chan struct{}, in *gofuse.FsyncIn) gofuse.Status {
-	if in.Fh == flusherHandle {
+	if in.Fh == flusherHandle || fs.snapshot.skipsOpens() {
 		return gofuse.OK
 	}
 	r := fs.begin(opFsync, cancel, &in.InHeader)
@@ -541,31 +557,4 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *gofuse.CopyFileR
 		err = cfs.E("copy_file_range", cfs.Unsupported, err)
 	}
 	return uint32(n), r.end(err)
-}
-
-// Lseek is SEEK_DATA and SEEK_HOLE; the kernel does the others. ENXIO at and
-// after the end of the file.
-func (fs *fileSystem) Lseek(cancel <-chan struct{}, in *gofuse.LseekIn, out *gofuse.LseekOut) gofuse.Status {
-	r := fs.begin(opLseek, cancel, &in.InHeader)
-	h, err := fs.handle(in.Fh)
-	if err != nil {
-		return r.end(err)
-	}
-	if in.Whence != unix.SEEK_DATA && in.Whence != unix.SEEK_HOLE {
-		return r.end(cfs.Errorf("lseek", cfs.Invalid, "unsupported whence %d", in.Whence))
-	}
-	if err := h.pass.Push(r, 0, cfs.MaxFileSize); err != nil {
-		return r.end(err)
-	}
-	a, err := fs.inodes.GetAttr(r, h.ino)
-	if err == nil && in.Offset >= a.Size {
-		err = syscall.ENXIO
-	}
-	if err == nil {
-		out.Offset, err = h.file.Seek(r, in.Offset, int(in.Whence))
-	}
-	if errors.Is(err, syscall.ENXIO) {
-		err = syscall.ENXIO // no kind of error says so
-	}
-	return r.end(err)
 }

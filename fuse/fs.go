@@ -11,6 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/bpf"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/internal/handover"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/fuse/internal/passthrough"
@@ -60,6 +61,9 @@ type fileSystem struct {
 	kernel    *kernel.Conn // nil where nothing is mounted
 	caches    *caches
 
+	snapshotLease *client.SnapshotLease // nil unless the root is in a snapshot
+	snapshot      *snapshotCaches       // nil unless the kernel caches that snapshot
+
 	// learned is called when it is known what the kernel can, before it is given anything to keep.
 	learned    func()
 	owners     owners
@@ -75,6 +79,8 @@ type fileSystem struct {
 	strict bool
 	// commitOnClose is Options.CommitOnClose.
 	commitOnClose bool
+	// stream is Options.Stream.
+	stream bool
 	// idmap is Options.IDMap.
 	idmap bool
 	// directMaps: the kernel maps files whose handles are read and written past its pages (Linux 6.6).
@@ -121,6 +127,9 @@ func (fs *fileSystem) Connect(c *kernel.Conn) {
 		fs.movedDirs.kernel, fs.movedDirs.serial = fs.caches, uint64(time.Now().UnixMicro())
 	}
 	fs.directMaps, fs.setxattrExt = c.Has(gofuse.CAP_DIRECT_IO_ALLOW_MMAP), c.Has(gofuse.CAP_SETXATTR_EXT)
+	if c.Uses(capSnapshot) {
+		fs.snapshot = newSnapshotCaches(fs, fs.snapshotLease, !c.Uses(capLocks))
+	}
 	fs.pass.Connect(c)
 	if fs.learned != nil {
 		fs.learned()
@@ -185,6 +194,7 @@ func checkName(name string) error {
 // fillEntry fills in the reply for an entry that resolves to a.
 func (fs *fileSystem) fillEntry(r *request, out *gofuse.EntryOut, k entryKey, a *cfs.Attr) {
 	if out.NodeId = fs.nodeFor(r, k, a); out.NodeId == uint64(a.Ino) {
+		fs.snapshot.count(a.Ino, 1)
 		out.SetEntryTimeout(fs.entryTimeout(r, k, a.Ino))
 		out.SetAttrTimeout(fs.attrTTL(a))
 	}

@@ -151,7 +151,7 @@ func Resume(ctx context.Context, cfg Config, h *Handover, commit func() error) (
 		return nil, err
 	}
 	losses, lockLost := s.inheritLosses(state)
-	d, err := kernel.Reattach(s.kernelConfig(cfg), s.fs, h.Files[0], state.DevState)
+	d, err := kernel.Reattach(s.successorConfig(cfg), s.fs, h.Files[0], state.DevState)
 	if err != nil {
 		return nil, err
 	}
@@ -161,6 +161,15 @@ func Resume(ctx context.Context, cfg Config, h *Handover, commit func() error) (
 	_ = h.Files[0].Close() // The server has duplicates.
 	s.continueWith(cfg, d, m, losses, lockLost)
 	return s, nil
+}
+
+// successorConfig is kernelConfig for a mount whose capabilities an earlier daemon has negotiated.
+func (s *Server) successorConfig(cfg Config) kernel.Config {
+	k := s.kernelConfig(cfg)
+	if cfg.snapshot != nil {
+		k.Options.ExtraCapabilities |= capSnapshot
+	}
+	return k
 }
 
 // inheritLosses returns what the log of a suspended mount says about its recoveries. losses is nil
@@ -194,7 +203,7 @@ func (s *Server) continueWith(cfg Config, d *kernel.Dev, m *handover.Mount, loss
 	s.transport = d
 	s.makeRecoverable(cfg)
 	releasePins()
-	s.start()
+	s.start(true)
 	// No lease covers the cached pages, so no recall would drop them.
 	s.fs.caches.dropOpen(func(*openFile) bool { return true })
 	s.startGuard()

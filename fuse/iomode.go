@@ -18,7 +18,7 @@ import (
 // handle bypasses it even if the file is not shared yet: the mode cannot change later. Before Linux
 // 6.6 such a handle cannot be mapped with MAP_SHARED, so there all others use the page cache.
 func (fs *fileSystem) unpinned(i cfs.Ino, flags uint32) kernel.IOMode {
-	if isAppender(flags) || fs.directMaps && (fs.strict || !fs.CachesPages(i) || flags&syscall.O_TRUNC != 0 && fs.Shared(i)) {
+	if isAppender(flags) || fs.directMaps && (fs.strict || fs.stream || !fs.CachesPages(i) || flags&syscall.O_TRUNC != 0 && fs.Shared(i)) {
 		return kernel.IOShared
 	}
 	return kernel.IOCached

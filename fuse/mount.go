@@ -105,6 +105,8 @@ type Config struct {
 	Logger *slog.Logger
 	// Metrics may be nil.
 	Metrics *Metrics
+
+	snapshot *client.SnapshotLease // nil unless Root is in a snapshot
 }
 
 // Server is a mount that is being served.
@@ -153,6 +155,7 @@ func mount(cfg Config, b backend) (*Server, error) {
 	if s.point, err = prepare(cfg.Mountpoint, cfg.Logger); err != nil {
 		return nil, err
 	}
+	cfg.ReadOnly = cfg.ReadOnly || cfg.skipsOpens()
 	if err = CheckTransport(cfg.Transport); err == nil {
 		s.transport, err = kernel.Start(s.kernelConfig(cfg), s.fs)
 	}
@@ -161,7 +164,7 @@ func mount(cfg Config, b backend) (*Server, error) {
 	}
 	s.setReadAhead(cmp.Or(cfg.ReadAheadBytes, DefaultReadAheadBytes))
 	s.makeRecoverable(cfg)
-	s.start()
+	s.start(false)
 	return s, nil
 }
 
@@ -193,13 +196,15 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 		client: cfg.Client, log: cfg.Logger, done: make(chan struct{}), departed: make(chan struct{}),
 	}
 	s.fs.owners, s.fs.strict, s.fs.liveInodes = owners{cfg.UID, cfg.GID}, cfg.Strict, cfg.LiveInodes
-	s.fs.commitOnClose, s.fs.idmap = cfg.CommitOnClose, cfg.IDMap
+	s.fs.commitOnClose, s.fs.idmap, s.fs.stream = cfg.CommitOnClose, cfg.IDMap, cfg.Stream
 	if cfg.Helper && os.Geteuid() == 0 {
 		s.fs.caches.flusher = pageflush.New(func() (point, dev string) { return s.point, s.dev }, s.log)
 	}
 	s.fs.timeoutNS.Store(int64(cfg.Timeout))
 	if cfg.Client != nil {
 		s.fs.traces, s.fs.users = cfg.Client.Traces(), cfg.Client.Stats().Users()
+		cfg.snapshot = cfg.Client.LeaseSnapshot(cfg.Root)
+		s.fs.snapshotLease = cfg.snapshot
 		s.fs.learned = func() { cfg.Client.Observe(observerAt(s.fs.caches, cfg.Root)) }
 	}
 	if cfg.Strict {
@@ -211,8 +216,8 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 	return s, nil
 }
 
-// start starts serving requests.
-func (s *Server) start() {
+// start starts serving requests. inherited is set if an earlier daemon has served the mount.
+func (s *Server) start(inherited bool) {
 	go func() {
 		defer close(s.done)
 		s.transport.Serve()
@@ -221,6 +226,9 @@ func (s *Server) start() {
 		}
 	}()
 	go s.watchDeparture()
+	if s.fs.snapshot != nil {
+		go s.fs.snapshot.watch(s.done, inherited)
+	}
 	if s.fs.traces != nil {
 		go s.watchRequests()
 	}
@@ -269,6 +277,13 @@ func (s *Server) kernelConfig(cfg Config) kernel.Config {
 // mountOptions returns the terms that go-fuse negotiates.
 func mountOptions(cfg Config) gofuse.MountOptions {
 	log := cfg.Logger
+	var extra, disabled uint64
+	if cfg.cachesSnapshot() {
+		extra = capSnapshot
+	}
+	if cfg.skipsOpens() {
+		disabled = capLocks
+	}
 	return gofuse.MountOptions{
 		MaxWrite:             kernel.MaxWriteBytes,
 		MaxBackground:        int(cfg.MaxBackground),
@@ -277,7 +292,8 @@ func mountOptions(cfg Config) gofuse.MountOptions {
 		EnableSymlinkCaching: true, // an inode's target never changes
 		EnableAcl:            true, // the kernel enforces what the cluster keeps
 		IDMappedMount:        cfg.IDMap,
-		ExtraCapabilities:    capabilities,
+		ExtraCapabilities:    capabilities | extra,
+		DisabledCapabilities: disabled,
 		Logger:               slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 		PanicHandler: func(cause any) gofuse.Status {
 			log.Error("panic while serving a FUSE request", "cause", cause, "stack", string(debug.Stack()))

@@ -58,7 +58,10 @@ func (fs *fileSystem) lookupInherited(r *request, h *gofuse.InHeader, k entryKey
 
 // Forget reports that the kernel has evicted an inode with its pages. A node ID is an inode number,
 // so there is no node to release.
-func (fs *fileSystem) Forget(node, _ uint64) { fs.pageCache.invalidate(cfs.Ino(node)) }
+func (fs *fileSystem) Forget(node, lookups uint64) {
+	fs.pageCache.invalidate(cfs.Ino(node))
+	fs.snapshot.count(cfs.Ino(node), -int64(lookups))
+}
 
 // make creates an inode of any type for Mknod, Mkdir and Symlink.
 func (fs *fileSystem) make(r *request, h *gofuse.InHeader, name string, mode, umask, rdev uint32, target string, out *gofuse.EntryOut) gofuse.Status {
@@ -226,6 +229,7 @@ func (fs *fileSystem) lookupByNode(r *request, node uint64, name string, out *go
 	a, err := fs.inodes.GetAttr(r, ino)
 	if err == nil {
 		out.NodeId = uint64(a.Ino) // no name is behind it, and nothing to keep
+		fs.snapshot.count(a.Ino, 1)
 		fs.fillAttr(&out.Attr, &a)
 	}
 	return r.end(gone(err))

@@ -47,6 +47,9 @@ type Options struct {
 	// Strict has every read(2) and write(2) reach the client, so that with client.Config.Strict data is as on a local disk across mounts.
 	// Config.Cache is not used then.
 	Strict bool
+	// Stream makes read(2) and write(2) bypass the page cache (Linux 6.6). That saves a copy for large
+	// requests, but each small one reaches the daemon.
+	Stream bool
 	// LiveInodes makes stat(2) report the inode number that a file has outside snapshots, so that a
 	// backup program recognizes it in the next snapshot. Root must lie in a snapshot.
 	LiveInodes bool

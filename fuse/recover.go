@@ -114,7 +114,7 @@ func Recover(ctx context.Context, cfg Config, dev string, fd int) (*Server, erro
 		return nil, err
 	}
 	s.point, s.dev = cfg.Mountpoint, dev
-	d, err := kernel.Recover(s.kernelConfig(cfg), s.fs, fd, r.DevState)
+	d, err := kernel.Recover(s.successorConfig(cfg), s.fs, fd, r.DevState)
 	if err != nil {
 		return nil, err
 	}

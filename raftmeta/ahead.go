@@ -9,12 +9,8 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/lease"
 )
 
-const (
-	// maxAheadInline bounds the inline bytes that come with another inode's answer.
-	maxAheadInline = 512 << 10
-	// maxAheadExtents bounds the extents of a file that does.
-	maxAheadExtents = 64
-)
+// maxAheadInline bounds the inline bytes that come with another inode's answer.
+const maxAheadInline = 512 << 10
 
 // ahead opens what the session of a query may open next, so that who reads one file after the other asks once for many. It
 // waits for nobody and has nobody told: an inode that another session owns, changes or writes to is left out.
@@ -36,7 +32,7 @@ func (l *leases) ahead(q *cfs.Query, next []cfs.Ino) (opened []cfs.Opened, err e
 			if !grants[n].Made() {
 				continue
 			}
-			a, err := fsm.Read(v, &cfs.Query{Kind: cfs.QueryExtents, Ino: i, End: math.MaxUint64, Limit: maxAheadExtents, Cred: q.Cred})
+			a, err := fsm.Read(v, &cfs.Query{Kind: cfs.QueryExtents, Ino: i, End: math.MaxUint64, Limit: cfs.MaxAheadExtents, Cred: q.Cred})
 			if err != nil {
 				return err
 			}

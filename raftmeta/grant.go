@@ -51,7 +51,9 @@ func (l *leases) namespace(ctx context.Context, q *cfs.Query) (a *cfs.Answer, er
 		s.a.Quiet = s.a.Shared && !s.wait.Shared && !l.over() && l.t.Quiet(q.Session, q.Ino)
 		l.mu.Unlock()
 	}
-	if err == nil && s.a.Leased && l.settled.Load() {
+	if err == nil && q.Session == 0 && s.a.Kind == cfs.KindOK {
+		err = l.n.addSnapshotFiles(q, s.a)
+	} else if err == nil && s.a.Leased && l.settled.Load() {
 		if next := q.Next(s.a); len(next) > 0 {
 			s.a.Ahead, err = l.ahead(q, next)
 		}

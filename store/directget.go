@@ -11,7 +11,7 @@ import (
 )
 
 // maxDirectGet bounds the gets that BeginRead takes, because their replies are copied.
-const maxDirectGet = 64 << 10
+const maxDirectGet = 256 << 10
 
 // BeginRead implements wire.DirectReader. It leaves all errors and all waits to Serve.
 func (s *Store) BeginRead(ctx context.Context, r *wire.Request) *wire.DirectRead {

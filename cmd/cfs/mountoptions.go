@@ -35,6 +35,7 @@ var plainOptions = map[string]func(*fuse.Options){
 	"dev":         func(o *fuse.Options) { o.Dev = true },
 	"nodev":       func(o *fuse.Options) { o.Dev = false },
 	"allow_other": func(o *fuse.Options) { o.AllowOther = true },
+	"stream":      func(o *fuse.Options) { o.Stream = true },
 	"idmap":       func(o *fuse.Options) { o.IDMap = true },
 }
 

@@ -4,7 +4,7 @@ import "github.com/claudefs/claudefs/cfs"
 
 const (
 	// maxOpenedBytes bounds the prefetched extents per shard and generation.
-	maxOpenedBytes = 256 << 10
+	maxOpenedBytes = 512 << 10
 	// extentBytes is about the size of an extent without inline data.
 	extentBytes = 100
 )

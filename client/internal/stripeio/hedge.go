@@ -38,6 +38,8 @@ const (
 	maxHedgeCost = 4
 	// initialHedgeBudget covers the small reads of a new client.
 	initialHedgeBudget = 512 << 10
+	// maxPolledFetch is the largest fetch, in bytes, that may block its thread.
+	maxPolledFetch = 256 << 10
 	// maxPoll bounds how long a fetch blocks its thread, during which it cannot be canceled.
 	maxPoll = 10 * time.Millisecond
 )
@@ -257,12 +259,13 @@ func (c *Client) fetchHedged(ctx context.Context, rd *shardRead, confirmed bool)
 		return err
 	}
 	start, delay := time.Now(), c.hedgeDelay(device, rd.r.Len)
-	if c.cfg.BlockThreads && rd.alone && rd.r.Len <= maxSmallFetch {
+	if c.cfg.BlockThreads && rd.alone && rd.r.Len <= maxPolledFetch {
 		// A reply in time needs neither a timer nor another goroutine.
 		if q.call.Start(ctx); q.call.Poll(min(delay, maxPoll)) {
 			if err = c.complete(ctx, q); err == nil {
 				c.noteWin(device, rd.r.Len, start)
 			}
+			c.reads.release(int(rd.r.Len), start, err)
 			return err
 		}
 		delay -= time.Since(start)

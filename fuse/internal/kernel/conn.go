@@ -38,6 +38,7 @@ type Conn struct {
 	URing bool
 
 	settings *gofuse.InitIn
+	agreed   uint64          // the capabilities in the reply to INIT
 	root     cfs.Ino         // see Config.Root
 	model    fusehost.Kernel // if set, it receives the notifications instead of fd
 
@@ -46,12 +47,13 @@ type Conn struct {
 }
 
 // newConn returns a Conn with its own duplicate of fd.
-func newConn(fd int, root cfs.Ino, settings *gofuse.InitIn, uring bool) (*Conn, error) {
+func newConn(fd int, root cfs.Ino, settings *gofuse.InitIn, reply []byte, uring bool) (*Conn, error) {
 	own, err := dup(fd)
 	if err != nil {
 		return nil, err
 	}
-	return &Conn{fd: own, root: root, settings: settings, URing: uring}, nil
+	agreed, _ := initTerms(reply)
+	return &Conn{fd: own, root: root, settings: settings, agreed: agreed, URing: uring}, nil
 }
 
 func dup(fd int) (int, error) {
@@ -66,6 +68,9 @@ func ModelConn(model fusehost.Kernel, root cfs.Ino) *Conn {
 
 // Has reports whether the kernel offers a capability, one of gofuse.CAP_*.
 func (c *Conn) Has(capability uint64) bool { return c.settings.Flags64()&capability != 0 }
+
+// Uses reports whether the daemon that mounted the file system has accepted a capability.
+func (c *Conn) Uses(capability uint64) bool { return c.agreed&capability != 0 }
 
 // CanExpire reports whether the kernel supports ExpireEntry.
 func (c *Conn) CanExpire() bool {

@@ -133,7 +133,7 @@ func handshake(fd int, server *gofuse.ProtocolServer, cfg *Config, uring bool) (
 	if _, err := unix.Write(fd, reply); err != nil {
 		return nil, nil, nil, os.NewSyscallError("reply to INIT", err)
 	}
-	c, err = newConn(fd, cfg.Root, settings, uring)
+	c, err = newConn(fd, cfg.Root, settings, reply, uring)
 	return c, slices.Clone(buf[:n]), reply, err
 }
 

@@ -118,7 +118,7 @@ func Reattach(cfg Config, fs FileSystem, conn *os.File, s DevState) (*Dev, error
 	if d.fd, err = dup(int(conn.Fd())); err != nil {
 		return nil, err
 	}
-	if d.conn, err = newConn(d.fd, cfg.Root, settings, false); err != nil {
+	if d.conn, err = newConn(d.fd, cfg.Root, settings, s.InitReply, false); err != nil {
 		return nil, errors.Join(err, unix.Close(d.fd))
 	}
 	return d, nil
