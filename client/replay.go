@@ -34,7 +34,7 @@ func (r *replay) begin(s *session.Session, absence uint64) {
 	c.cache.RevokeGrants()
 	c.locks.Revoke()
 	all := c.inodes.all()
-	c.salvage.begin(c.lastLinks(all))
+	c.salvage.begin(c.lastLinks(all), false)
 	var sole []*inode // open for writing, and not known to be shared
 	for _, n := range all {
 		n.mu.Lock()

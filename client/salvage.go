@@ -56,12 +56,15 @@ type lostChange struct {
 	cause error
 }
 
-// begin starts an incident, which gets its own recovery directory.
-func (s *salvage) begin(names map[cfs.Ino]cfs.Link) {
+// begin starts an incident, which gets its own recovery directory. If continued is set, it follows
+// a replay, which has recorded names that the cache has since dropped.
+func (s *salvage) begin(names map[cfs.Ino]cfs.Link, continued bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.unlogged) == 0 && len(s.changes) == 0 {
-		s.files.dir, s.names = "", nil
+		if s.files.dir = ""; !continued {
+			s.names = nil
+		}
 	}
 	for i, l := range names {
 		s.nameLocked(i, l)

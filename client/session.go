@@ -19,7 +19,7 @@ func (c *Client) sessionHooks() session.Hooks {
 		Syncing:    func() { c.syncing.set(syncGrace) },
 		EpochEnded: func() { c.frontEnd.invalidate(Observer.ForgetAll) },
 		Expiring: func(old *session.Session) {
-			c.salvage.begin(c.lastLinks(c.inodes.all()))
+			c.salvage.begin(c.lastLinks(c.inodes.all()), old.Absence() != 0)
 			c.locksLost(old)
 		},
 		Expired: func(old *session.Session) {
