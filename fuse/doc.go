@@ -28,6 +28,8 @@
 // not deadlock, are in docs/dev/decisions/016-kernel-caches.md. After a suspension of the machine,
 // the kernel also uses its caches for the rest of maxKernelTTL.
 //
+// A mounted snapshot is cached for as long as its one lease lasts, and needs no OPEN (snapshot.go).
+//
 // The kernel may discard a reply with attributes. So the daemon raises the size of a file that other
 // mounts write with a notification, before it replies (sizes.go).
 //
