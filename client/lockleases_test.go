@@ -175,7 +175,9 @@ func TestLockLeasesAreReturnedTogether(t *testing.T) {
 		var files []cfs.Ino
 		for k := range 20 {
 			files = append(files, cl.existing(t, fmt.Sprint(k), cfs.ModeRegular|0o644))
+			f := open(t, on[0], fmt.Sprint(k), unix.O_RDWR)
 			must(t, on[0].SetLock(ctx, files[k], posix(1, cfs.LockWrite, 0, 0), false))
+			must(t, f.Close(ctx))
 		}
 		cl.apply(cfs.Op{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: "0"})
 		cl.awaitDeleted(files[0])

@@ -15,6 +15,7 @@ func TestGenericMountOptions(t *testing.T) {
 	for text, want := range map[string]fuse.Options{
 		"sync":                  {Sync: true},
 		"sync,dirsync,async":    {DirSync: true},
+		"stream":                {Stream: true},
 		"idmap":                 {IDMap: true},
 		"nosymfollow":           {NoSymfollow: true},
 		"nosymfollow,symfollow": {},
