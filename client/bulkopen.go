@@ -40,7 +40,7 @@ const (
 type bulkOpens struct {
 	c *Client
 	// lookedUp has recent files by hash, with their directories.
-	lookedUp [256]atomic.Pointer[bulkFile]
+	lookedUp [256]bulkSlot
 	credit   atomic.Int64
 
 	mu    sync.Mutex // no other lock is taken under it
@@ -52,6 +52,11 @@ type bulkOpens struct {
 type bulkFile struct {
 	ino, dir cfs.Ino
 	asked    bool // the leader has answered the lookup
+}
+
+type bulkSlot struct {
+	mu   sync.Mutex
+	file bulkFile
 }
 
 type bulkDir struct {
@@ -72,14 +77,19 @@ func (s *bulkSums) add(d *bulkDir, sign int) {
 	s.probed += sign * min(d.files, 1)
 }
 
-func (b *bulkOpens) slot(i cfs.Ino) *atomic.Pointer[bulkFile] {
-	return &b.lookedUp[metacache.HashIno(i)>>56]
+// swap replaces the contents of an inode's slot, and returns the previous ones.
+func (b *bulkOpens) swap(i cfs.Ino, f bulkFile) bulkFile {
+	s := &b.lookedUp[metacache.HashIno(i)>>56]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f, s.file = s.file, f
+	return f
 }
 
 // noteLookup remembers the directory of a file.
 func (b *bulkOpens) noteLookup(dir cfs.Ino, a *cfs.Attr, asked bool) {
 	if a.IsRegular() && a.Owner == 0 {
-		b.slot(a.Ino).Store(&bulkFile{a.Ino, dir, asked})
+		b.swap(a.Ino, bulkFile{a.Ino, dir, asked})
 	}
 }
 
@@ -100,8 +110,8 @@ func bulkCost(size uint64) uint64 {
 // opened is called after an open for reading that no listing has predicted. asked is set if that
 // has sent a query. A failure of the prefetch is left to the next opens.
 func (b *bulkOpens) opened(ctx context.Context, n *inode, asked bool) {
-	f := b.slot(n.ino).Swap(nil)
-	if f == nil || f.ino != n.ino {
+	f := b.swap(n.ino, bulkFile{})
+	if f.ino != n.ino {
 		return
 	}
 	c := b.c
