@@ -169,26 +169,30 @@ func TestRefusedLockLeaseIsNotRequestedAgain(t *testing.T) {
 }
 
 func TestLockLeasesAreReturnedTogether(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		cl, ctx := newCluster(t, oneDevice), t.Context()
-		_, on := cl.lockers(t, 1)
-		var files []cfs.Ino
-		for k := range 20 {
-			files = append(files, cl.existing(t, fmt.Sprint(k), cfs.ModeRegular|0o644))
-			f := open(t, on[0], fmt.Sprint(k), unix.O_RDWR)
-			must(t, on[0].SetLock(ctx, files[k], posix(1, cfs.LockWrite, 0, 0), false))
-			must(t, f.Close(ctx))
-		}
-		cl.apply(cfs.Op{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: "0"})
-		cl.awaitDeleted(files[0])
-		_, commands := cl.countCommands()
-		if must(t, client.ReturnLockLeases(ctx, on[0])); commands() != 1 {
-			t.Errorf("the return took %d commands, want 1", commands())
-		}
-		for _, i := range files[1:] {
-			if n := len(cl.posixLocks(i, 0)); n != 1 {
-				t.Errorf("file %d has %d locks, want 1", i, n)
+	for _, deleted := range []int{0, 1} {
+		runInBubble(t, fmt.Sprint(deleted, " deleted"), func(t *testing.T) {
+			cl, ctx := newCluster(t, oneDevice), t.Context()
+			_, on := cl.lockers(t, 1)
+			var files []cfs.Ino
+			for k := range 20 {
+				files = append(files, cl.existing(t, fmt.Sprint(k), cfs.ModeRegular|0o644))
+				f := open(t, on[0], fmt.Sprint(k), unix.O_RDWR)
+				must(t, on[0].SetLock(ctx, files[k], posix(1, cfs.LockWrite, 0, 0), false))
+				must(t, f.Close(ctx))
 			}
-		}
-	})
+			for k := range deleted {
+				cl.apply(cfs.Op{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: fmt.Sprint(k)})
+				cl.awaitDeleted(files[k])
+			}
+			_, commands := cl.countCommands()
+			if must(t, client.ReturnLockLeases(ctx, on[0])); deleted == 0 && commands() != 1 {
+				t.Errorf("the return took %d commands, want 1", commands())
+			}
+			for _, i := range files[deleted:] {
+				if n := len(cl.posixLocks(i, 0)); n != 1 {
+					t.Errorf("file %d has %d locks, want 1", i, n)
+				}
+			}
+		})
+	}
 }

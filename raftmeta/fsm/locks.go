@@ -49,11 +49,10 @@ func (lt *lockTable) apply(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return cfs.KindOK
 	}
 	n, ok := lt.inode(op.Ino)
-	switch own := lt.leaseOf(lt.sess, op.Ino, l.Kind); {
-	case !ok && flags&cfs.LockUnderLease != 0: // The command may return other leases too.
-		return cfs.KindOK
-	case !ok:
+	if !ok {
 		return cfs.Stale
+	}
+	switch own := lt.leaseOf(lt.sess, op.Ino, l.Kind); {
 	case flags&cfs.LockUnderLease != 0:
 		return lt.setUnderLease(op.Ino, l, own)
 	case own != cfs.LockNone:

@@ -27,6 +27,8 @@ type lockedFile struct {
 	used    time.Time
 	// owed is set if the cluster may have a lease that must be returned before the next request.
 	owed bool
+	// alone is set if the lease must be returned by a command of its own.
+	alone bool
 	// doubtful is set if the owners' records may differ from the cluster's, so no lease is taken.
 	doubtful bool
 
@@ -94,7 +96,8 @@ func (f *lockedFile) conflict(s cfs.SessionID, l *cfs.Lock) (found cfs.Lock) {
 
 // returnOps returns the operations that replace the lease by the locks under it.
 func (f *lockedFile) returnOps() (ops []cfs.Op) {
-	if locks := slices.SortedFunc(f.locks(f.session), byStart); len(locks) <= cfs.MaxLeasedLocks { // More are never under a lease.
+	// More are never under a lease.
+	if locks := slices.SortedFunc(f.locks(f.session), byStart); len(locks) <= cfs.MaxLeasedLocks {
 		for _, l := range locks {
 			ops = append(ops, cfs.Op{Kind: cfs.OpLock, Ino: f.ino, Flags: cfs.LockUnderLease, Lock: l})
 		}

@@ -138,7 +138,7 @@ func (t *Table) returnLocked(files []*lockedFile) error {
 		if f.session == s.ID { // Otherwise the lease has ended with its session.
 			more = f.returnOps()
 		}
-		if k > 0 && len(ops)+len(more) > commitqueue.MaxOps {
+		if k > 0 && (f.alone || files[0].alone || len(ops)+len(more) > commitqueue.MaxOps) {
 			files = files[:k]
 			break
 		}
@@ -150,6 +150,8 @@ func (t *Table) returnLocked(files []*lockedFile) error {
 	if len(ops) > 0 {
 		_, err = t.cfg.Submit(t.ctx, s, ops...)
 	}
+	// The locks of one deleted file fail the whole command.
+	split := cfs.KindOf(err) == cfs.Stale && len(files) > 1
 	if cfs.KindOf(err) == cfs.Stale {
 		err = nil
 	}
@@ -157,7 +159,7 @@ func (t *Table) returnLocked(files []*lockedFile) error {
 	defer t.mu.Unlock()
 	for _, f := range files {
 		f.endChange()
-		f.lease, f.owed = cfs.LockNone, err != nil && t.cfg.Session() == s
+		f.lease, f.owed, f.alone = cfs.LockNone, (err != nil || split) && t.cfg.Session() == s, split
 		t.leases.settle(f)
 	}
 	return err
