@@ -23,6 +23,8 @@ const (
 	bulkPages = 4
 	// bulkFileBytes is about what the attributes and extents of a file add to a response.
 	bulkFileBytes = 300
+	// maxBulkEarned limits what one read earns, and so the leases that it may waste.
+	maxBulkEarned = 16 * bulkFileBytes
 	maxBulkCredit = 8 << 20
 	// A larger data set would leave the metadata cache before it is read.
 	maxBulkFiles = 48 << 10
@@ -95,7 +97,7 @@ func (b *bulkOpens) noteLookup(dir cfs.Ino, a *cfs.Attr, asked bool) {
 
 func (b *bulkOpens) earn(bytes uint64) {
 	if b.credit.Load() < maxBulkCredit {
-		b.credit.Add(int64(min(bytes, maxBulkCredit)))
+		b.credit.Add(int64(bytes))
 	}
 }
 
@@ -116,7 +118,7 @@ func (b *bulkOpens) opened(ctx context.Context, n *inode, asked bool) {
 	}
 	c := b.c
 	a, _ := c.local.attr(n.ino)
-	if b.earn(a.Size / 2); !asked && !f.asked {
+	if b.earn(min(a.Size/2, maxBulkEarned)); !asked && !f.asked {
 		if o, _ := c.cache.Open(n.ino, c.leases.State().LeaseGen); o.Extents != nil {
 			b.earn(bulkCost(a.Size))
 		}
