@@ -20,6 +20,7 @@ needs=(
   ip:iproute2                      # network namespaces for nodes
   mkfs.ext4:e2fsprogs              # a mounted device, which format must refuse
   nfs-cp:libnfs-utils              # an independent NFSv3 client
+  setfacl:acl                      # ACLs through an ID-mapped mount
   openssl:openssl                  # an independent TLS peer
   prove:perl                       # the runner of pjdfstest, in the tests of cfs-dev
   gcc:gcc                          # the race detector
