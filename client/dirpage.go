@@ -40,7 +40,7 @@ func (c *Client) fetchPage(ctx context.Context, q *cfs.Query) (*metacache.Page, 
 	return c.cachePage(q, a, g, maxFetchedAhead), nil
 }
 
-// cachePage caches the answer to a listing query, and prefetches up to dataBytes of its opened files.
+// cachePage caches the answer to a listing, and prefetches up to dataBytes of its opened files.
 func (c *Client) cachePage(q *cfs.Query, a *cfs.Answer, g metacache.Grant, dataBytes uint64) *metacache.Page {
 	p := &metacache.Page{After: metacache.Pos{Order: metacache.ByName, Name: q.Name}, Entries: a.Entries, More: a.More && len(a.Entries) > 0,
 		Parent: a.Dir.Ino, Gen: a.Attr.Gen, Grant: g}

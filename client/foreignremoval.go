@@ -43,8 +43,8 @@ func (f *foreignRemovals) removing(dir cfs.Ino, name string, now int64) bool {
 	return true
 }
 
-// recallNeighbors is called before a removal. In a run of foreign ones, it recalls the leases of the
-// directory's closed files together. A failure is left to their removals.
+// recallNeighbors is called before a removal. In a run of foreign ones, it recalls the leases of
+// the directory's closed files together. A failure is left to their removals.
 func (c *Client) recallNeighbors(ctx context.Context, dir cfs.Ino, name string) {
 	if !c.foreignRemovals.removing(dir, name, c.leases.Now()) {
 		return

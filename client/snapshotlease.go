@@ -45,8 +45,8 @@ type SnapshotLease struct {
 	refused    atomic.Bool
 }
 
-// LeaseSnapshot makes the client read the snapshot that contains the directory root in bulk, without
-// a lease for each inode. It must be called before the client reads from that snapshot.
+// LeaseSnapshot makes the client read the snapshot that contains the directory root in bulk,
+// without a lease for each inode. It must be called before the client reads from that snapshot.
 //
 // It returns nil if root is not in a snapshot, the cluster is below cfs.LevelDelegations, or the
 // client already has the lease of another directory.
@@ -102,7 +102,7 @@ func (s *SnapshotLease) current() (metacache.Grant, bool) {
 	return metacache.Grant{LeaseGen: st.LeaseGen, Clock: clock}, true
 }
 
-// renew is like current, but asks the leader if the root is not leased. The grant may then be empty.
+// renew is like current, but asks the leader if the root is not leased. The grant may be empty.
 func (s *SnapshotLease) renew(ctx context.Context) (metacache.Grant, error) {
 	if g, ok := s.current(); ok {
 		return g, nil

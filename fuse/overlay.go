@@ -65,8 +65,8 @@ func (w *workDirs) noteXattr(name string) {
 	}
 }
 
-// withModeRefresh calls setACL, and gives the kernel the new mode before the reply. overlayfs copies
-// the mode at that point without asking for it, and checks all later access against its copy.
+// withModeRefresh calls setACL, and gives the kernel the new mode before the reply. overlayfs
+// copies the mode at that point without asking, and checks all later access against its copy.
 func (fs *fileSystem) withModeRefresh(r *request, setACL func() error) error {
 	if !fs.workDirs.inUse.Load() {
 		return setACL()

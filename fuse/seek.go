@@ -10,8 +10,8 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// Lseek serves SEEK_DATA and SEEK_HOLE; the kernel handles the others. It returns ENXIO at and after
-// the end of the file.
+// Lseek serves SEEK_DATA and SEEK_HOLE; the kernel handles the others. It returns ENXIO at and
+// after the end of the file.
 func (fs *fileSystem) Lseek(cancel <-chan struct{}, in *gofuse.LseekIn, out *gofuse.LseekOut) gofuse.Status {
 	r := fs.begin(opLseek, cancel, &in.InHeader)
 	if fs.snapshot.skipsOpens() {

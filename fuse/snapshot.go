@@ -28,9 +28,10 @@ const (
 
 // snapshotCaches lets the kernel cache a mounted snapshot for as long as the client has its lease.
 //
-// It knows which inodes the kernel has, and invalidates their attributes when the lease expires. The
-// kernel checks those before it resolves a name, opens a file or reads one, so entries and pages can
-// stay. If the snapshot is deleted or access is revoked, the pages go too, for the sake of mappings.
+// It knows which inodes the kernel has, and invalidates their attributes when the lease expires.
+// The kernel checks those before it resolves a name, opens a file or reads one, so entries and
+// pages can stay. If the snapshot is deleted or access is revoked, the pages go too, for the sake
+// of mappings.
 type snapshotCaches struct {
 	fs     *fileSystem
 	lease  *client.SnapshotLease

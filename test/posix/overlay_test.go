@@ -112,7 +112,8 @@ func TestOverlayUpperLayer(t *testing.T) {
 				if change {
 					shell(t, nil, local+"/merged/root", overlayChanges)
 					shell(t, user, local+"/merged/user", overlayChanges)
-					shell(t, user, local+"/merged/root", "cat copied copied-tree/sub/f") // cp has set the modes by ACLs.
+					// cp has set these modes through ACLs.
+					shell(t, user, local+"/merged/root", "cat copied copied-tree/sub/f")
 					// With fresh attributes of the work directory, the daemon repeats the kernel's checks.
 					for _, step := range []string{"touch late", "mkdir -m 555 late-dir"} {
 						shell(t, nil, strings.Replace(dir, a.Point, b.Point, 1), "touch work/*")
@@ -135,7 +136,8 @@ func TestOverlayUpperLayer(t *testing.T) {
 	}
 
 	t.Run("user namespace", func(t *testing.T) {
-		shell(t, nil, local, fmt.Sprintf("chgrp %d lower/user/group-id lower/user/acl-id", overlayUser)) // Group 0 is not mapped.
+		// Group 0 is not mapped.
+		shell(t, nil, local, fmt.Sprintf("chgrp %d lower/user/group-id lower/user/acl-id", overlayUser))
 		ids := []syscall.SysProcIDMap{{HostID: overlayUser, Size: 1}}
 		rootless := &syscall.SysProcAttr{
 			Cloneflags: unix.CLONE_NEWUSER | unix.CLONE_NEWNS, UidMappings: ids, GidMappings: ids,

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-	"unsafe"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
@@ -25,10 +24,10 @@ const (
 	// maxHints bounds each generation of listed inodes whose directory is remembered.
 	maxHints = 64 << 10
 
-	// The memory of a record and of a directory with their map entries, and of an extent.
-	recordBytes = int64(unsafe.Sizeof(record{})) + 48
-	dirBytes    = int64(unsafe.Sizeof(directory{})) + 160
-	extentBytes = int64(unsafe.Sizeof(cfs.Extent{}))
+	// About the memory of a record and of a directory with their map entries, and of an extent.
+	recordBytes int64 = 232
+	dirBytes    int64 = 400
+	extentBytes int64 = 100
 )
 
 // record is a directory entry and its inode.

@@ -49,8 +49,8 @@ func (c *Cache) Query(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 	return a, err
 }
 
-// answer returns the cached answer. Otherwise it returns the entry whose page would have it, if that
-// is known.
+// answer returns the cached answer. Otherwise it returns the entry whose page would have it, if
+// that is known.
 func (c *Cache) answer(q *cfs.Query) (a *cfs.Answer, missing cfs.Link) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,5 +1,5 @@
 // Package pageflush makes the kernel write back the dirty pages of a file on a FUSE mount, without
-// dropping the clean ones. It can also make the kernel fetch attributes, which no notification sets.
+// dropping the clean ones. It can also make the kernel fetch attributes: no notification sets them.
 //
 //	f := pageflush.New(func() (point, dev string) { return "/mnt/cfs", "0:52" }, log)
 //	defer f.Close()
