@@ -166,7 +166,7 @@ func Resume(ctx context.Context, cfg Config, h *Handover, commit func() error) (
 // successorConfig is kernelConfig for a mount whose capabilities an earlier daemon has negotiated.
 func (s *Server) successorConfig(cfg Config) kernel.Config {
 	k := s.kernelConfig(cfg)
-	if cfg.snapshot != nil {
+	if s.fs.snapshotLease != nil {
 		k.Options.ExtraCapabilities |= capSnapshot
 	}
 	return k

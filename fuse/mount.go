@@ -105,8 +105,6 @@ type Config struct {
 	Logger *slog.Logger
 	// Metrics may be nil.
 	Metrics *Metrics
-
-	snapshot *client.SnapshotLease // nil unless Root is in a snapshot
 }
 
 // Server is a mount that is being served.
@@ -155,7 +153,7 @@ func mount(cfg Config, b backend) (*Server, error) {
 	if s.point, err = prepare(cfg.Mountpoint, cfg.Logger); err != nil {
 		return nil, err
 	}
-	cfg.ReadOnly = cfg.ReadOnly || cfg.skipsOpens()
+	cfg.ReadOnly = cfg.ReadOnly || s.skipsOpens(&cfg)
 	if err = CheckTransport(cfg.Transport); err == nil {
 		s.transport, err = kernel.Start(s.kernelConfig(cfg), s.fs)
 	}
@@ -203,8 +201,7 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 	s.fs.timeoutNS.Store(int64(cfg.Timeout))
 	if cfg.Client != nil {
 		s.fs.traces, s.fs.users = cfg.Client.Traces(), cfg.Client.Stats().Users()
-		cfg.snapshot = cfg.Client.LeaseSnapshot(cfg.Root)
-		s.fs.snapshotLease = cfg.snapshot
+		s.fs.snapshotLease = cfg.Client.LeaseSnapshot(cfg.Root)
 		s.fs.learned = func() { cfg.Client.Observe(observerAt(s.fs.caches, cfg.Root)) }
 	}
 	if cfg.Strict {
@@ -265,8 +262,15 @@ func mountFD(point string, cfg Config) (int, error) {
 
 // kernelConfig returns the configuration of the transport.
 func (s *Server) kernelConfig(cfg Config) kernel.Config {
+	options := mountOptions(cfg)
+	if s.cachesSnapshot(&cfg) {
+		options.ExtraCapabilities |= capSnapshot
+	}
+	if s.skipsOpens(&cfg) {
+		options.DisabledCapabilities = capLocks
+	}
 	return kernel.Config{
-		Options: mountOptions(cfg), Root: cfg.Root, RequestBytes: cfg.RequestBytes, Logger: s.log,
+		Options: options, Root: cfg.Root, RequestBytes: cfg.RequestBytes, Logger: s.log,
 		ForceDev: cfg.Transport == TransportDev, ForceURing: cfg.Transport == TransportURing,
 		Mount:   func() (int, error) { return mountFD(s.point, cfg) },
 		Unmount: func() error { return unmount(s.point, true) },
@@ -277,13 +281,6 @@ func (s *Server) kernelConfig(cfg Config) kernel.Config {
 // mountOptions returns the terms that go-fuse negotiates.
 func mountOptions(cfg Config) gofuse.MountOptions {
 	log := cfg.Logger
-	var extra, disabled uint64
-	if cfg.cachesSnapshot() {
-		extra = capSnapshot
-	}
-	if cfg.skipsOpens() {
-		disabled = capLocks
-	}
 	return gofuse.MountOptions{
 		MaxWrite:             kernel.MaxWriteBytes,
 		MaxBackground:        int(cfg.MaxBackground),
@@ -292,8 +289,7 @@ func mountOptions(cfg Config) gofuse.MountOptions {
 		EnableSymlinkCaching: true, // an inode's target never changes
 		EnableAcl:            true, // the kernel enforces what the cluster keeps
 		IDMappedMount:        cfg.IDMap,
-		ExtraCapabilities:    capabilities | extra,
-		DisabledCapabilities: disabled,
+		ExtraCapabilities:    capabilities,
 		Logger:               slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 		PanicHandler: func(cause any) gofuse.Status {
 			log.Error("panic while serving a FUSE request", "cause", cause, "stack", string(debug.Stack()))

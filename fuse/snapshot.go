@@ -50,13 +50,15 @@ type kernelInode struct {
 }
 
 // cachesSnapshot reports whether a new mount of a leased snapshot would get snapshotTTL.
-func (cfg *Config) cachesSnapshot() bool {
-	return cfg.snapshot != nil && !cfg.Strict && cfg.Client.MayCacheAbove()
+func (s *Server) cachesSnapshot(cfg *Config) bool {
+	return s.fs.snapshotLease != nil && !cfg.Strict && cfg.Client.MayCacheAbove()
 }
 
 // skipsOpens reports whether the kernel of a new mount would open files by itself. It then also
 // handles locks, and must refuse writers. Passthrough and streams are chosen for each handle.
-func (cfg *Config) skipsOpens() bool { return cfg.cachesSnapshot() && cfg.Cache == nil && !cfg.Stream }
+func (s *Server) skipsOpens(cfg *Config) bool {
+	return s.cachesSnapshot(cfg) && cfg.Cache == nil && !cfg.Stream
+}
 
 func newSnapshotCaches(fs *fileSystem, lease *client.SnapshotLease, skipOpens bool) *snapshotCaches {
 	s := &snapshotCaches{fs: fs, lease: lease}
