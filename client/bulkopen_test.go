@@ -50,6 +50,7 @@ func (s *dataSet) read(t *testing.T, c *client.Client, root cfs.Ino, files []int
 
 func TestShuffledEpochOpensInBulk(t *testing.T) {
 	testkit.Slow(t)
+	testkit.Bulk(t)
 	for _, size := range []int{4000, 110_000} {
 		runInBubble(t, fmt.Sprint(size), func(t *testing.T) {
 			cl := newCluster(t, oneDevice)

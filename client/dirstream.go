@@ -80,10 +80,9 @@ func (s *DirStream) load(ctx context.Context, after metacache.Pos, withAttrs boo
 	mode := noAttrs
 	switch {
 	case after.IsStart():
-		// Most directories fit one page, and most listings are followed by a stat of each entry. It
-		// is too early to take leases from other clients: the kernel always asks for attributes
-		// here.
-		mode = freeAttrs
+		// Most directories fit one page, and most listings are followed by a stat of each entry. The
+		// kernel always asks for attributes here, so that is no reason to recall other clients' leases.
+		mode = s.c.foreignRemovals.firstPageMode(s.c.leases.Now())
 	case withAttrs:
 		mode = recallAttrs
 	}

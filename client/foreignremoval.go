@@ -9,8 +9,12 @@ import (
 	"github.com/claudefs/claudefs/client/internal/metacache"
 )
 
-// foreignRunGap is the longest pause within a run of removals of other clients' leased files.
-const foreignRunGap = time.Second
+const (
+	// foreignRunGap is the longest pause within a run of removals of other clients' leased files.
+	foreignRunGap = time.Second
+	// foreignRunTime is how long such a run is expected to go on in other directories.
+	foreignRunTime = 5 * time.Second
+)
 
 // foreignRemovals detects a program that removes files which another client has just written. Each
 // removal would recall one exclusive lease, and wait for two commits.
@@ -18,6 +22,7 @@ type foreignRemovals struct {
 	mu       sync.Mutex // no other lock is taken under it
 	lookedUp cfs.Link   // the last file that was found under another session's lease
 	removed  int64      // CLOCK_BOOTTIME of the last such removal
+	runEnd   int64
 	recalled map[cfs.Ino]int64
 }
 
@@ -40,7 +45,19 @@ func (f *foreignRemovals) removing(dir cfs.Ino, name string, now int64) bool {
 		return false
 	}
 	recordTime(&f.recalled, dir, now, loadEvery)
+	f.runEnd = now + int64(foreignRunTime)
 	return true
+}
+
+// firstPageMode returns how to fetch the attributes with the start of a listing. Only during a run
+// is it known that the program needs the leases of the files.
+func (f *foreignRemovals) firstPageMode(now int64) attrMode {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if now < f.runEnd {
+		return recallAttrs
+	}
+	return freeAttrs
 }
 
 // recallNeighbors is called before a removal. In a run of foreign ones, it recalls the leases of

@@ -175,7 +175,7 @@ func (c *Client) walk(order metacache.Order, turn uint64, dir, first cfs.Ino) {
 	}
 	for next := w.next(turn, dir, first); next != 0; next = w.next(turn, dir, first) {
 		var dirs []cfs.Dirent
-		p, err := c.readPage(c.ctx, next, start, freeAttrs)
+		p, err := c.readPage(c.ctx, next, start, c.foreignRemovals.firstPageMode(c.leases.Now()))
 		if err == nil {
 			dirs, _ = entriesOfType(p, cfs.ModeDir, order)
 		}

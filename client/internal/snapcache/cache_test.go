@@ -76,6 +76,7 @@ func heapBytes() int64 {
 
 func TestMillionFilesStayWithinTheLimit(t *testing.T) {
 	testkit.Slow(t)
+	testkit.Bulk(t)
 	const limit = 64 << 20
 	tr := &tree{dirs: 1000, perDir: 1000, size: 110_000}
 	c, files := New(snapshotIno(1), limit, tr.send), tr.shuffled()
