@@ -188,6 +188,24 @@ func (d *dataDir) change(fn func(*state) bool) error {
 	return d.save()
 }
 
+// changeOrUndo is like change, but restores the state if it cannot be saved, so that a retry does
+// not mistake the change for a durable one. fn may set only the fields that it restores: other
+// fields are read without the lock.
+func (d *dataDir) changeOrUndo(fn func(*state) bool) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	before := d.state
+	if !fn(&d.state) {
+		return nil
+	}
+	err := d.save()
+	if err != nil {
+		d.state.Joined, d.state.Replica, d.state.Servers = before.Joined, before.Replica, before.Servers
+		d.state.Version, d.state.Level, d.state.Recoveries = before.Version, before.Level, before.Recoveries
+	}
+	return err
+}
+
 // servers are the other voters that the node knew last.
 func (d *dataDir) servers() []string {
 	d.mu.Lock()

@@ -16,7 +16,7 @@ func (d *dataDir) enterLevel(level cfs.Level) error {
 	if err := level.CheckSupported(); err != nil {
 		return err
 	}
-	return d.change(func(s *state) bool {
+	return d.changeOrUndo(func(s *state) bool {
 		if level <= s.level() {
 			return false
 		}

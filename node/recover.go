@@ -118,7 +118,7 @@ func (n *Node) noteRecoveries(count uint32) error {
 	if count <= n.recoveries.Load() {
 		return nil
 	}
-	err := n.dir.change(func(s *state) bool {
+	err := n.dir.changeOrUndo(func(s *state) bool {
 		if count <= s.Recoveries {
 			return false
 		}
