@@ -46,10 +46,31 @@ func (k *caches) beginWrite(r *request, h *openFile, off uint64, size int) (end 
 	})
 	return func() {
 		var w cachedWrite
-		v.update(func() { w, v.write.active = v.write, false })
-		if w.bypassed && k.filledDuring(r, h.ino) { // That READ may have preceded the write.
-			k.dropAround(h.ino, v, &w)
+		var dropped bool
+		v.update(func() {
+			w, v.write.active = v.write, false
+			dropped = w.bypassed || v.dropping > 0 || v.droppedAt.After(r.start.Add(-2*intoKernel))
+		})
+		if dropped && k.filledDuring(r, h.ino) {
+			k.dropRefilled(h.ino, v, &w)
 		}
+	}
+}
+
+// dropRefilled is called if the pages of a write may have been dropped and read again before the
+// client had its data. The kernel unlocks them before it sends the WRITE. A READ that has locked
+// one may be queued behind that WRITE, so the wait is bounded.
+func (k *caches) dropRefilled(i cfs.Ino, v *view, w *cachedWrite) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		k.dropAround(i, v, w)
+	}()
+	stalled := time.NewTimer(stallTimeout)
+	defer stalled.Stop()
+	select {
+	case <-done:
+	case <-stalled.C:
 	}
 }
 

@@ -28,6 +28,8 @@ type view struct {
 	// The kernel may have pages if fills is greater than dropped. They are not older than content.
 	fills, dropped uint64
 	content        contentVersion
+	dropping       int       // notifications in progress that drop the pages
+	droppedAt      time.Time // the end of the last one, or the last open that dropped them
 
 	floor, ceiling uint64      // the bounds of the kernel's size
 	latest         observation // the newest size that was prepared for the kernel
@@ -139,7 +141,7 @@ func (v *view) opened(a *cfs.Attr, version fileVersion) {
 // next use only if there is no other handle.
 func (v *view) emptied() {
 	v.update(func() {
-		if v.isExclusive() {
+		if v.droppedAt = time.Now(); v.isExclusive() {
 			v.dropped = v.fills
 		}
 	})
@@ -157,11 +159,13 @@ func (v *view) filled() { v.update(func() { v.fills++ }) }
 // dropPages calls drop, which drops all pages of the file.
 func (v *view) dropPages(drop func() error) error {
 	var fills uint64
-	v.update(func() { fills = v.fills })
+	v.update(func() { fills, v.dropping = v.fills, v.dropping+1 })
 	err := drop()
-	if err == nil {
-		v.update(func() { v.dropped = max(v.dropped, fills) })
-	}
+	v.update(func() {
+		if v.dropping, v.droppedAt = v.dropping-1, time.Now(); err == nil {
+			v.dropped = max(v.dropped, fills)
+		}
+	})
 	return err
 }
 
