@@ -34,7 +34,7 @@ const (
 )
 
 // bulkOpens opens the files of a directory in pages, for a program that reads them in random order.
-// A miss is an open for which the leader had to be asked.
+// A miss is an open that needs a query to the leader.
 //
 // Pages are paid for by earlier reads: a file earns half of its size, and its own cost if it was
 // prefetched. Small files come with their data, so their pages are also fetched once the program

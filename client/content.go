@@ -16,8 +16,8 @@ type ContentObserver interface {
 	// WriteBack is called instead of ForgetInode if another client opens a file that has not been
 	// written here. It passes on the stores to mappings.
 	WriteBack(i cfs.Ino)
-	// Advance reports that a file's cfs.Attr.ContentVersion has changed only through this client's
-	// writes, which are all committed. It is called with locks held, and must not block.
+	// Advance is called if a file's cfs.Attr.ContentVersion has changed only through this client's
+	// writes, which are all committed. Locks are held, and it must not block.
 	Advance(i cfs.Ino, from, to uint64)
 }
 
@@ -66,7 +66,7 @@ func (t *inodeTable) isPassive(i cfs.Ino) bool {
 }
 
 // recallRead ends the read lease of an inode in the table. If the content stays, an open file keeps
-// the lease on that, and recallRead returns true. cached reports that the attributes were leased.
+// the lease on that, and recallRead returns true. cached is true if the attributes were leased.
 func (n *inode) recallRead(epoch uint64, contentStays, cached bool) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -64,8 +64,8 @@ type Lease struct {
 // Observe names the observer, before it is given anything to keep.
 func (c *Client) Observe(o Observer) { c.frontEnd.observer.Store(&o) }
 
-// MayCacheAbove reports whether Config.CacheTTL lets an Observer keep any answer.
-func (c *Client) MayCacheAbove() bool { return c.cfg.CacheTTL > 0 }
+// MayCache reports whether Config.CacheTTL lets an Observer keep any answer.
+func (c *Client) MayCache() bool { return c.cfg.CacheTTL > 0 }
 
 // frontEnd invalidates the Observer's cache, with a timeout.
 type frontEnd struct {

@@ -51,7 +51,7 @@ type kernelInode struct {
 
 // cachesSnapshot reports whether a new mount of a leased snapshot would get snapshotTTL.
 func (s *Server) cachesSnapshot(cfg *Config) bool {
-	return s.fs.snapshotLease != nil && !cfg.Strict && cfg.Client.MayCacheAbove()
+	return s.fs.snapshotLease != nil && !cfg.Strict && cfg.Client.MayCache()
 }
 
 // skipsOpens reports whether the kernel of a new mount would open files by itself. It then also
