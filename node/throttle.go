@@ -102,7 +102,7 @@ func costOf(r *wire.Request) (cost float64, c class) {
 	case r.Op == wire.OpCommand || r.Op == wire.OpQuery:
 		cost, slack = 1, opsSlack
 	case r.Op == wire.OpGetShard && r.Decode(&get) == nil:
-		cost, c = float64(min(get.Len, cfs.MaxShardSize)), classBytes
+		cost, c = float64(min(wire.GetBytes(&get), cfs.MaxShardSize)), classBytes
 	case r.Payload != nil:
 		cost, c = float64(len(r.Payload.Bytes())), classBytes
 	}

@@ -22,6 +22,15 @@ type shardCounter struct {
 	bytes atomic.Uint64
 }
 
+// record counts a request with a payload of the given size, and its response.
+func (c *shardCounter) record(start time.Time, bytes int, resp wire.Response) {
+	for _, part := range resp.Payload {
+		bytes += len(part)
+	}
+	c.Observe(time.Since(start))
+	c.bytes.Add(uint64(bytes))
+}
+
 // of returns the counter of an operation.
 func (s *shardOps) of(op wire.Op) *shardCounter {
 	switch op {
@@ -46,12 +55,7 @@ func (d *dispatch) serveStore(ctx context.Context, r *wire.Request) (wire.Respon
 	optrace.From(ctx).Is(op.String(), 0)
 	resp, err := d.store.Serve(ctx, r)
 	if err == nil {
-		for _, part := range resp.Payload {
-			bytes += len(part)
-		}
-		counter := d.done.of(op)
-		counter.Observe(time.Since(start))
-		counter.bytes.Add(uint64(bytes))
+		d.done.of(op).record(start, bytes, resp)
 	}
 	return resp, err
 }
@@ -78,11 +82,11 @@ func (d *dispatch) BeginRead(ctx context.Context, r *wire.Request) *wire.DirectR
 	optrace.From(ctx).Is(r.Op.String(), 0)
 	start, end, counter := time.Now(), read.End, d.done.of(r.Op)
 	read.End = func(ok bool) wire.Response {
-		if ok {
-			counter.Observe(time.Since(start))
-			counter.bytes.Add(uint64(len(read.P)))
+		resp := end(ok)
+		if resp.Payload != nil {
+			counter.record(start, 0, resp)
 		}
-		return end(ok)
+		return resp
 	}
 	return read
 }

@@ -30,7 +30,7 @@ func TestBeginGet(t *testing.T) {
 		t.Fatal("the get has not begun")
 	}
 	l.Delete([]Key{k})
-	waitUntil(t, l, func() bool { return l.space.segs[g.seg].readers == 1 })
+	waitUntil(t, l, func() bool { return l.space.segs[g.entry.seg].readers == 1 })
 	_, err := r.ring.Read(g.File, buf.Bytes(), g.Off)
 	want := payload(k, size)
 	if err != nil || !bytes.Equal(buf.Bytes(), want[off:][:cfs.BlockSize]) || !bytes.Equal(g.CRCs, checksums(k, want)[off/1024:][:crcBytes]) {
@@ -39,5 +39,31 @@ func TestBeginGet(t *testing.T) {
 	if g.End(true); l.Stats().Gets != 1 {
 		t.Errorf("%d gets are counted", l.Stats().Gets)
 	}
-	waitUntil(t, l, func() bool { return l.space.segs[g.seg].readers == 0 })
+	waitUntil(t, l, func() bool { return l.space.segs[g.entry.seg].readers == 0 })
+}
+
+func TestStartGetReadsUncachedChecksums(t *testing.T) {
+	const size, off = 64 << 10, 8192
+	r, k := newRig(t), testKey(1)
+	l := r.log(r.device(8), LogOptions{CRCCacheBytes: 1})
+	r.mustPut(l, k, size)
+	buf := r.arena.TryGet(cfs.BlockSize)
+	defer buf.Release()
+	for _, damaged := range []bool{false, true} {
+		g, ok := l.StartGet(k, off, buf)
+		if !ok || g.CRCs != nil {
+			t.Fatalf("begun: %v, with checksums %x", ok, g.CRCs)
+		}
+		if _, err := r.ring.Read(g.File, g.Header, g.HeaderOff); err != nil {
+			t.Fatal(err)
+		}
+		want := checksums(k, payload(k, size))[off/1024:][:crcBytes]
+		if damaged {
+			g.Header[20], want = ^g.Header[20], nil
+		}
+		if g.End(true); !bytes.Equal(g.CRCs, want) {
+			t.Errorf("checksums %x, want %x", g.CRCs, want)
+		}
+		waitUntil(t, l, func() bool { return l.space.segs[g.entry.seg].readers == 0 })
+	}
 }

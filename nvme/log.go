@@ -383,7 +383,7 @@ func (l *Log) Get(ctx context.Context, key Key, off, n uint32, dst *iopath.Buf) 
 	if crcs != nil {
 		err = l.dev.Read(dst.Bytes()[:n], l.segOffset(int(e.seg), uint32(e.payload))+int64(off))
 	} else {
-		crcs, err = l.readBoth(key, &e, &seg, off, n, dst)
+		crcs, err = l.readBoth(&e, &seg, off, n, dst)
 	}
 	l.endGet(&e, n, crcs, err)
 	if err != nil {
@@ -442,7 +442,7 @@ func (l *Log) endGet(e *entry, n uint32, crcs []byte, err error) {
 
 // readBoth reads a record's header block into dst's headroom and its data, in
 // one submission, and returns all its checksums.
-func (l *Log) readBoth(key Key, e *entry, seg *segmentHeader, off, n uint32, dst *iopath.Buf) ([]byte, error) {
+func (l *Log) readBoth(e *entry, seg *segmentHeader, off, n uint32, dst *iopath.Buf) ([]byte, error) {
 	all := dst.WithHeadroom()
 	headerOff := l.segOffset(int(e.seg), uint32(e.header))
 	dataOff := l.segOffset(int(e.seg), uint32(e.payload)) + int64(off)
@@ -458,7 +458,13 @@ func (l *Log) readBoth(key Key, e *entry, seg *segmentHeader, off, n uint32, dst
 	if err != nil {
 		return nil, err
 	}
-	_, entries, err := decodeBatch(all[:cfs.BlockSize], seg, uint32(e.header), headerOff, nil)
+	return l.checksumsIn(all[:cfs.BlockSize], e, seg)
+}
+
+// checksumsIn returns all checksums of a record from the header block of its batch.
+func (l *Log) checksumsIn(header []byte, e *entry, seg *segmentHeader) ([]byte, error) {
+	key, headerOff := e.key, l.segOffset(int(e.seg), uint32(e.header))
+	_, entries, err := decodeBatch(header, seg, uint32(e.header), headerOff, nil)
 	if err == nil {
 		for i := range entries {
 			if entries[i].rec.Key == key && entries[i].block == uint32(e.payload) && entries[i].rec.Len == e.sizeBytes() {

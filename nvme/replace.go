@@ -99,7 +99,7 @@ func (l *Log) verify(key Key, buf *iopath.Buf) (rec Record, stale bool, err erro
 	rec = l.index.record(&e)
 	l.mu.Unlock()
 
-	crcs, err := l.readBoth(key, &e, &seg, 0, rec.Len, buf)
+	crcs, err := l.readBoth(&e, &seg, 0, rec.Len, buf)
 	if err == nil && !payloadWhole(key, 0, buf.Bytes()[:rec.Len], crcs) {
 		err = cfs.Errorf("device "+l.info.Path, cfs.Corrupt, "checksum mismatch in the payload at offset %d", l.segOffset(int(e.seg), e.payload))
 	}

@@ -6,45 +6,102 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/iopath"
+	"github.com/claudefs/claudefs/nvme"
 	"github.com/claudefs/claudefs/wire"
-	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // maxDirectGet bounds the gets that BeginRead takes, because their replies are copied.
-const maxDirectGet = 256 << 10
+const maxDirectGet = wire.MaxVectorBytes
 
-// BeginRead implements wire.DirectReader. It leaves all errors and all waits to Serve.
+// directGet is a get whose device reads the server's read loop makes.
+type directGet struct {
+	wire.DirectRead
+	store *Store
+	trace *optrace.Op
+	began time.Time
+	parts []directPart
+	reply getReply
+}
+
+// directPart is a range of a directGet.
+type directPart struct {
+	index  int // in the request
+	device *device
+	buf    *iopath.Buf
+	get    nvme.DirectGet
+}
+
+// BeginRead implements wire.DirectReader. It leaves all errors and all waits to Serve. For a
+// vectored get it skips the ranges that would fail or wait, unless all would.
 func (s *Store) BeginRead(ctx context.Context, r *wire.Request) *wire.DirectRead {
-	var req wirepb.GetShard
-	if r.Decode(&req) != nil || req.Len == 0 || req.Len > maxDirectGet {
+	var few [8]shardRange
+	ranges, total, err := decodeGet(r, few[:0])
+	if err != nil || total > maxDirectGet {
 		return nil
 	}
-	key, err := keyFromPB(req.Key)
-	d, n, began := s.find(cfs.DeviceID(req.Device)), int(req.Len), time.Now()
-	if err != nil || d == nil || !s.mayRead(r.Peer, key.Stripe, req.Ticket) || !d.tryEnter(n) {
-		return nil
-	}
-	buf := s.cfg.Arena.TryGet(n)
-	if buf == nil {
-		d.leave(n)
-		return nil
-	}
-	get, ok := d.log.BeginGet(key, req.Off, buf)
-	if !ok {
-		buf.Release()
-		d.leave(n)
-		return nil
-	}
-	return &wire.DirectRead{File: get.File, Off: get.Off, P: buf.Bytes(), End: func(ok bool) wire.Response {
-		get.End(ok)
-		if d.leave(n); !ok {
-			buf.Release()
-			return wire.Response{}
+	g := &directGet{store: s, trace: optrace.From(ctx), began: time.Now(), parts: make([]directPart, 0, len(ranges))}
+	for i := range ranges {
+		if s.mayRead(r.Peer, ranges[i].key.Stripe, ranges[i].ticket) {
+			g.begin(i, &ranges[i])
 		}
-		optrace.From(ctx).Since(optrace.Device, began)
-		s.cfg.Metrics.observe(opGet, time.Since(began), n, nil)
-		return wire.Response{Body: &wirepb.GetShardReply{Crcs: get.CRCs}, Payload: [][]byte{buf.Bytes()}, Done: buf.Release}
-	}}
+	}
+	if len(g.parts) == 0 {
+		return nil
+	}
+	g.End = g.end
+	return &g.DirectRead
+}
+
+// begin adds the device reads of a range, unless it would fail or wait.
+func (g *directGet) begin(index int, r *shardRange) {
+	p, n := directPart{index: index, device: g.store.find(cfs.DeviceID(r.device))}, int(r.len)
+	if p.device == nil || !p.device.tryEnter(n) {
+		return
+	}
+	ok := false
+	if p.buf = g.store.cfg.Arena.TryGet(n); p.buf != nil {
+		if p.get, ok = p.device.log.StartGet(r.key, r.off, p.buf); !ok {
+			p.buf.Release()
+		}
+	}
+	if !ok {
+		p.device.leave(n)
+		return
+	}
+	if len(g.parts) == 0 {
+		g.File, g.Off, g.P = p.get.File, p.get.Off, p.buf.Bytes()
+	} else {
+		g.More = append(g.More, wire.FileRead{File: p.get.File, Off: p.get.Off, P: p.buf.Bytes()})
+	}
+	if p.get.Header != nil {
+		g.More = append(g.More, wire.FileRead{File: p.get.File, Off: p.get.HeaderOff, P: p.get.Header})
+	}
+	g.parts = append(g.parts, p)
+}
+
+func (g *directGet) end(ok bool) wire.Response {
+	g.reply.payload = make([][]byte, 0, len(g.parts))
+	for i := range g.parts {
+		p := &g.parts[i]
+		p.get.End(ok)
+		if p.device.leave(len(p.buf.Bytes())); ok && p.get.CRCs != nil {
+			g.reply.add(p.index, p.buf.Bytes(), p.get.CRCs)
+		}
+	}
+	if g.reply.bytes == 0 {
+		g.release()
+		return wire.Response{}
+	}
+	g.trace.Since(optrace.Device, g.began)
+	g.store.cfg.Metrics.observe(opGet, time.Since(g.began), g.reply.bytes, nil)
+	return wire.Response{Body: &g.reply.body, Payload: g.reply.payload, Done: g.release}
+}
+
+func (g *directGet) release() {
+	for i := range g.parts {
+		g.parts[i].buf.Release()
+	}
 }
 
 // tryEnter is like enter, but returns false if the device is busy or may be hanging.

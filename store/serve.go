@@ -117,55 +117,6 @@ func (s *Store) checkEpoch(ctx context.Context, id cfs.PGID, epoch cfs.Epoch) er
 	return nil
 }
 
-// get reads whole blocks into an arena buffer that the response owns.
-func (s *Store) get(ctx context.Context, r *wire.Request) (wire.Response, int, error) {
-	var req wirepb.GetShard
-	if err := r.Decode(&req); err != nil {
-		return wire.Response{}, 0, err
-	}
-	key, err := keyFromPB(req.Key)
-	if err != nil {
-		return wire.Response{}, 0, err
-	}
-	if req.Len == 0 || req.Len > cfs.MaxShardSize || req.Len%cfs.BlockSize != 0 ||
-		req.Off > cfs.MaxShardSize || req.Off%cfs.BlockSize != 0 {
-		return wire.Response{}, 0, cfs.Errorf("get", cfs.BadRequest, "invalid range: %d bytes at offset %d must be whole blocks within a shard", req.Len, req.Off)
-	}
-	if err := s.authorizeRead(ctx, r.Peer, key.Stripe, req.Ticket); err != nil {
-		return wire.Response{}, 0, err
-	}
-	d, err := s.device("get shard ", req.Device, key)
-	if err != nil {
-		return wire.Response{}, 0, err
-	}
-	if err := r.Room(ctx, int(req.Len)); err != nil {
-		return wire.Response{}, 0, err
-	}
-	if err := d.enter(ctx, "get", int(req.Len)); err != nil {
-		return wire.Response{}, 0, err
-	}
-	defer d.leave(int(req.Len))
-	buf, err := s.cfg.Arena.Get(ctx, int(req.Len))
-	if err != nil {
-		return wire.Response{}, 0, err
-	}
-	began := time.Now()
-	crcs, err := d.log.Get(ctx, key, req.Off, req.Len, buf)
-	optrace.From(ctx).Since(optrace.Device, began)
-	if err != nil {
-		buf.Release()
-		if k := cfs.KindOf(err); k == cfs.Corrupt || k == cfs.IO {
-			s.suspect(cfs.DeviceID(req.Device), key)
-		}
-		return wire.Response{}, 0, err
-	}
-	return wire.Response{
-		Body:    &wirepb.GetShardReply{Crcs: crcs},
-		Payload: [][]byte{buf.Bytes()},
-		Done:    buf.Release,
-	}, int(req.Len), nil
-}
-
 // deleteShards forgets shards; those that are not there are no error.
 func (s *Store) deleteShards(ctx context.Context, r *wire.Request) error {
 	var req wirepb.DeleteShards
@@ -240,7 +191,7 @@ func (s *Store) device(what string, id uint32, key nvme.Key) (*device, error) {
 // keyFromPB checks and converts a key from the wire.
 func keyFromPB(k *wirepb.ShardKey) (nvme.Key, error) {
 	if k == nil || k.StripeSession == 0 || k.Shard >= maxShards {
-		return nvme.Key{}, cfs.Errorf("shard key", cfs.BadRequest, "%v", k)
+		return nvme.Key{}, cfs.Errorf("shard key", cfs.BadRequest, "invalid session %d or shard %d", k.GetStripeSession(), k.GetShard())
 	}
 	return nvme.Key{
 		Stripe: cfs.StripeID{Session: cfs.SessionID(k.StripeSession), Counter: k.StripeCounter},

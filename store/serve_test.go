@@ -35,9 +35,17 @@ func FuzzServe(f *testing.F) {
 		f.Add(uint8(op), body)
 		f.Add(uint8(op), body[:len(body)-1])
 	}
+	vector, err := proto.Marshal(&wirepb.GetShard{Key: key, Len: 4096, More: []*wirepb.ShardRange{{StripeSession: 1, Len: 4096}}})
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(uint8(wire.OpGetShard), vector)
 	s := New(Config{Node: 1, Map: func() *cfs.Map { return &cfs.Map{} }})
 	f.Fuzz(func(t *testing.T, op uint8, body []byte) {
-		_, err := s.Serve(t.Context(), &wire.Request{Op: wire.Op(op), Body: body})
+		resp, err := s.Serve(t.Context(), &wire.Request{Op: wire.Op(op), Body: body})
+		if reply, ok := resp.Body.(*wirepb.GetShardReply); ok && reply.Served == 0 && resp.Payload == nil {
+			return // A vectored get leaves out the ranges that fail.
+		}
 		// The store has no device, so everything that is well formed is NotFound.
 		if k := cfs.KindOf(err); k != cfs.BadRequest && k != cfs.NotFound {
 			t.Errorf("op %d: %v", op, err)

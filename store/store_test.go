@@ -34,6 +34,7 @@ const (
 
 // rig is a store over two real logs on files, behind a real server on loopback.
 type rig struct {
+	addr    string
 	t       *testing.T
 	dir     string
 	arena   *iopath.Arena
@@ -87,6 +88,7 @@ func (r *rig) start() {
 	})
 	ln, err := wire.Listen("127.0.0.1:0")
 	r.must(err)
+	r.addr = ln.Addr().String()
 	served := make(chan error, 1)
 	go func() { served <- srv.Serve(ln) }()
 	r.closers = append(r.closers, func() error { return errors.Join(srv.Close(), <-served) })

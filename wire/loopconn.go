@@ -24,12 +24,14 @@ type loopConn struct {
 	onLoop   bool
 	tag      uint32
 
-	in       [512]byte
-	received []byte // the unread part of in
+	in       [4 << 10]byte // holds a vectored get
+	received []byte        // the unread part of in
 	out      bytes.Buffer
 
 	call *call       // received and not yet answered
 	read *DirectRead // for call; nil if Serve must answer it
+	// reading is the number of read's operations in flight, and unread the bytes that they lack.
+	reading, unread int
 }
 
 // serveSerial answers a request of a serial connection, or leaves it in c.looped.
@@ -131,7 +133,12 @@ func (c *loopConn) advance() {
 		case c.out.Len() > 0:
 			ring.Send(c.tag, c.fd, c.out.Bytes())
 		case c.read != nil:
+			c.reading, c.unread = 1+len(c.read.More), len(c.read.P)
 			ring.Read(c.tag, c.read.File, c.read.P, c.read.Off)
+			for _, r := range c.read.More {
+				c.unread += len(r.P)
+				ring.Read(c.tag, r.File, r.P, r.Off)
+			}
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			ring.Recv(c.tag, c.fd, c.in[:])
 		case whole:
@@ -146,12 +153,16 @@ func (c *loopConn) advance() {
 	}
 }
 
-// complete takes the result of the operation that advance has queued.
+// complete takes the result of an operation that advance has queued.
 func (c *loopConn) complete(res int) {
 	switch sending := c.out.Len() > 0; {
 	case !sending && c.read != nil:
-		ok := res == len(c.read.P)
-		if resp := c.read.End(ok); ok {
+		c.reading, c.unread = c.reading-1, c.unread-max(res, 0)
+		if c.reading > 0 {
+			return
+		}
+		ok := c.unread == 0
+		if resp := c.read.End(ok); ok && (resp.Body != nil || resp.Payload != nil) {
 			c.call.reply(resp, nil)
 			c.call = nil
 		}

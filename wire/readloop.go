@@ -22,20 +22,28 @@ const readLoopEntries = 256
 // readLoopRetry is the pause after a loop has failed to start.
 const readLoopRetry = 10 * time.Minute
 
-// DirectReader is a Handler that can answer some OpGetShard requests with one read of a file.
+// DirectReader is a Handler that can answer some OpGetShard requests by reading files.
 type DirectReader interface {
 	// BeginRead must not block. If it returns nil, the request goes to Serve.
 	BeginRead(ctx context.Context, r *Request) *DirectRead
 }
 
-// DirectRead is a read that the server makes for a DirectReader.
+// DirectRead is the reads that the server makes for one request to a DirectReader.
 type DirectRead struct {
 	File iopath.File
 	Off  int64
 	P    []byte
-	// End is called once, and must not block. If P was not filled, ok is false, the result is
-	// ignored, and the request goes to Serve.
+	More []FileRead // submitted together with the first
+	// End is called once, and must not block. ok reports whether all buffers were filled. If they
+	// were not, or if the result is empty, the request goes to Serve.
 	End func(ok bool) Response
+}
+
+// FileRead is a further read of a DirectRead.
+type FileRead struct {
+	File iopath.File
+	Off  int64
+	P    []byte
 }
 
 // readLoops starts a server's loops as connections need them.

@@ -10349,12 +10349,14 @@ func (x *PutShard) GetCrcs() []byte {
 
 // GetShard asks for whole blocks.
 type GetShard struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Device        uint32                 `protobuf:"varint,1,opt,name=device,proto3" json:"device,omitempty"`
-	Key           *ShardKey              `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	Off           uint32                 `protobuf:"varint,3,opt,name=off,proto3" json:"off,omitempty"`
-	Len           uint32                 `protobuf:"varint,4,opt,name=len,proto3" json:"len,omitempty"`
-	Ticket        []byte                 `protobuf:"bytes,5,opt,name=ticket,proto3" json:"ticket,omitempty"` // from a confined client
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Device uint32                 `protobuf:"varint,1,opt,name=device,proto3" json:"device,omitempty"`
+	Key    *ShardKey              `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Off    uint32                 `protobuf:"varint,3,opt,name=off,proto3" json:"off,omitempty"`
+	Len    uint32                 `protobuf:"varint,4,opt,name=len,proto3" json:"len,omitempty"`
+	Ticket []byte                 `protobuf:"bytes,5,opt,name=ticket,proto3" json:"ticket,omitempty"` // from a confined client
+	// Further ranges on the same server, which make the get vectored. Older servers ignore them.
+	More          []*ShardRange `protobuf:"bytes,6,rep,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10424,16 +10426,119 @@ func (x *GetShard) GetTicket() []byte {
 	return nil
 }
 
-type GetShardReply struct {
+func (x *GetShard) GetMore() []*ShardRange {
+	if x != nil {
+		return x.More
+	}
+	return nil
+}
+
+// ShardRange has the fields of a GetShard and its key.
+type ShardRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Crcs          []byte                 `protobuf:"bytes,1,opt,name=crcs,proto3" json:"crcs,omitempty"`
+	Device        uint32                 `protobuf:"varint,1,opt,name=device,proto3" json:"device,omitempty"`
+	StripeSession uint64                 `protobuf:"varint,2,opt,name=stripe_session,json=stripeSession,proto3" json:"stripe_session,omitempty"`
+	StripeCounter uint64                 `protobuf:"varint,3,opt,name=stripe_counter,json=stripeCounter,proto3" json:"stripe_counter,omitempty"`
+	Shard         uint32                 `protobuf:"varint,4,opt,name=shard,proto3" json:"shard,omitempty"`
+	Off           uint32                 `protobuf:"varint,5,opt,name=off,proto3" json:"off,omitempty"`
+	Len           uint32                 `protobuf:"varint,6,opt,name=len,proto3" json:"len,omitempty"`
+	Ticket        []byte                 `protobuf:"bytes,7,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShardRange) Reset() {
+	*x = ShardRange{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShardRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShardRange) ProtoMessage() {}
+
+func (x *ShardRange) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShardRange.ProtoReflect.Descriptor instead.
+func (*ShardRange) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
+}
+
+func (x *ShardRange) GetDevice() uint32 {
+	if x != nil {
+		return x.Device
+	}
+	return 0
+}
+
+func (x *ShardRange) GetStripeSession() uint64 {
+	if x != nil {
+		return x.StripeSession
+	}
+	return 0
+}
+
+func (x *ShardRange) GetStripeCounter() uint64 {
+	if x != nil {
+		return x.StripeCounter
+	}
+	return 0
+}
+
+func (x *ShardRange) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *ShardRange) GetOff() uint32 {
+	if x != nil {
+		return x.Off
+	}
+	return 0
+}
+
+func (x *ShardRange) GetLen() uint32 {
+	if x != nil {
+		return x.Len
+	}
+	return 0
+}
+
+func (x *ShardRange) GetTicket() []byte {
+	if x != nil {
+		return x.Ticket
+	}
+	return nil
+}
+
+type GetShardReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Crcs  []byte                 `protobuf:"bytes,1,opt,name=crcs,proto3" json:"crcs,omitempty"`
+	// For a vectored get, bit i is set if crcs and the payload include range i. The client requests
+	// the other ranges alone to learn their errors. An older server leaves it zero and sends range 0.
+	Served        uint64 `protobuf:"varint,2,opt,name=served,proto3" json:"served,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10445,7 +10550,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10458,7 +10563,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -10466,6 +10571,13 @@ func (x *GetShardReply) GetCrcs() []byte {
 		return x.Crcs
 	}
 	return nil
+}
+
+func (x *GetShardReply) GetServed() uint64 {
+	if x != nil {
+		return x.Served
+	}
+	return 0
 }
 
 type DeleteShards struct {
@@ -10478,7 +10590,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10490,7 +10602,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10503,7 +10615,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -10531,7 +10643,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10543,7 +10655,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10556,7 +10668,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -10592,7 +10704,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10604,7 +10716,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10617,7 +10729,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -10658,7 +10770,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10670,7 +10782,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10683,7 +10795,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -10713,7 +10825,7 @@ type SessionFault struct {
 
 func (x *SessionFault) Reset() {
 	*x = SessionFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10725,7 +10837,7 @@ func (x *SessionFault) String() string {
 func (*SessionFault) ProtoMessage() {}
 
 func (x *SessionFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10738,7 +10850,7 @@ func (x *SessionFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
 func (*SessionFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *SessionFault) GetSession() uint64 {
@@ -10780,7 +10892,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10792,7 +10904,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10805,7 +10917,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *FetchState) GetPiece() uint64 {
@@ -10834,7 +10946,7 @@ type ScheduleFailure struct {
 
 func (x *ScheduleFailure) Reset() {
 	*x = ScheduleFailure{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10846,7 +10958,7 @@ func (x *ScheduleFailure) String() string {
 func (*ScheduleFailure) ProtoMessage() {}
 
 func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10859,7 +10971,7 @@ func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
 func (*ScheduleFailure) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ScheduleFailure) GetPath() []byte {
@@ -11886,15 +11998,26 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x02pg\x18\x02 \x01(\rR\x02pg\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\rR\x05epoch\x12)\n" +
 	"\x03key\x18\x04 \x01(\v2\x17.claudefs.wire.ShardKeyR\x03key\x12\x12\n" +
-	"\x04crcs\x18\x05 \x01(\fR\x04crcs\"\x89\x01\n" +
+	"\x04crcs\x18\x05 \x01(\fR\x04crcs\"\xb8\x01\n" +
 	"\bGetShard\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12)\n" +
 	"\x03key\x18\x02 \x01(\v2\x17.claudefs.wire.ShardKeyR\x03key\x12\x10\n" +
 	"\x03off\x18\x03 \x01(\rR\x03off\x12\x10\n" +
 	"\x03len\x18\x04 \x01(\rR\x03len\x12\x16\n" +
-	"\x06ticket\x18\x05 \x01(\fR\x06ticket\"#\n" +
+	"\x06ticket\x18\x05 \x01(\fR\x06ticket\x12-\n" +
+	"\x04more\x18\x06 \x03(\v2\x19.claudefs.wire.ShardRangeR\x04more\"\xc4\x01\n" +
+	"\n" +
+	"ShardRange\x12\x16\n" +
+	"\x06device\x18\x01 \x01(\rR\x06device\x12%\n" +
+	"\x0estripe_session\x18\x02 \x01(\x04R\rstripeSession\x12%\n" +
+	"\x0estripe_counter\x18\x03 \x01(\x04R\rstripeCounter\x12\x14\n" +
+	"\x05shard\x18\x04 \x01(\rR\x05shard\x12\x10\n" +
+	"\x03off\x18\x05 \x01(\rR\x03off\x12\x10\n" +
+	"\x03len\x18\x06 \x01(\rR\x03len\x12\x16\n" +
+	"\x06ticket\x18\a \x01(\fR\x06ticket\";\n" +
 	"\rGetShardReply\x12\x12\n" +
-	"\x04crcs\x18\x01 \x01(\fR\x04crcs\"S\n" +
+	"\x04crcs\x18\x01 \x01(\fR\x04crcs\x12\x16\n" +
+	"\x06served\x18\x02 \x01(\x04R\x06served\"S\n" +
 	"\fDeleteShards\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12+\n" +
 	"\x04keys\x18\x02 \x03(\v2\x17.claudefs.wire.ShardKeyR\x04keys\"i\n" +
@@ -11939,7 +12062,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 122)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 123)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),  // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),      // 1: claudefs.wire.Backup.Action
@@ -12058,17 +12181,18 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*ShardKey)(nil),        // 114: claudefs.wire.ShardKey
 	(*PutShard)(nil),        // 115: claudefs.wire.PutShard
 	(*GetShard)(nil),        // 116: claudefs.wire.GetShard
-	(*GetShardReply)(nil),   // 117: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),    // 118: claudefs.wire.DeleteShards
-	(*ListShards)(nil),      // 119: claudefs.wire.ListShards
-	(*ShardInfo)(nil),       // 120: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil), // 121: claudefs.wire.ListShardsReply
-	(*SessionFault)(nil),    // 122: claudefs.wire.SessionFault
-	(*FetchState)(nil),      // 123: claudefs.wire.FetchState
-	(*ScheduleFailure)(nil), // 124: claudefs.wire.ScheduleFailure
-	(*Activity)(nil),        // 125: claudefs.wire.Activity
-	(*Outage)(nil),          // 126: claudefs.wire.Outage
-	(*Part)(nil),            // 127: claudefs.wire.Part
+	(*ShardRange)(nil),      // 117: claudefs.wire.ShardRange
+	(*GetShardReply)(nil),   // 118: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),    // 119: claudefs.wire.DeleteShards
+	(*ListShards)(nil),      // 120: claudefs.wire.ListShards
+	(*ShardInfo)(nil),       // 121: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil), // 122: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),    // 123: claudefs.wire.SessionFault
+	(*FetchState)(nil),      // 124: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil), // 125: claudefs.wire.ScheduleFailure
+	(*Activity)(nil),        // 126: claudefs.wire.Activity
+	(*Outage)(nil),          // 127: claudefs.wire.Outage
+	(*Part)(nil),            // 128: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
@@ -12167,7 +12291,7 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	69,  // 93: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
 	82,  // 94: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
 	51,  // 95: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	125, // 96: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	126, // 96: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
 	89,  // 97: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
 	88,  // 98: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
 	68,  // 99: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
@@ -12189,11 +12313,11 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	19,  // 115: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
 	69,  // 116: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
 	92,  // 117: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	122, // 118: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	123, // 118: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
 	88,  // 119: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
-	126, // 120: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	127, // 120: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
 	14,  // 121: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
-	124, // 122: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	125, // 122: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
 	53,  // 123: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
 	51,  // 124: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
 	96,  // 125: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
@@ -12205,21 +12329,22 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	105, // 131: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
 	86,  // 132: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
 	104, // 133: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	127, // 134: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	128, // 134: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
 	114, // 135: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
 	18,  // 136: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
 	114, // 137: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
 	114, // 138: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	114, // 139: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	114, // 140: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	114, // 141: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	120, // 142: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	85,  // 143: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	144, // [144:144] is the sub-list for method output_type
-	144, // [144:144] is the sub-list for method input_type
-	144, // [144:144] is the sub-list for extension type_name
-	144, // [144:144] is the sub-list for extension extendee
-	0,   // [0:144] is the sub-list for field type_name
+	117, // 139: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
+	114, // 140: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	114, // 141: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	114, // 142: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	121, // 143: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	85,  // 144: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	145, // [145:145] is the sub-list for method output_type
+	145, // [145:145] is the sub-list for method input_type
+	145, // [145:145] is the sub-list for extension type_name
+	145, // [145:145] is the sub-list for extension extendee
+	0,   // [0:145] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -12234,7 +12359,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   122,
+			NumMessages:   123,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -169,7 +169,7 @@ func (c *Call) Forward(ctx context.Context, req, resp proto.Message) (wire.Respo
 	}
 	var shard []byte
 	if get, ok := req.(*wirepb.GetShard); ok {
-		shard = make([]byte, get.Len)
+		shard = make([]byte, wire.GetBytes(get))
 	}
 	n, err := c.route.proxy.pool.Call(ctx, c.route.server.Config.Listen, c.Op, req, payload, resp, shard)
 	if cfs.KindOf(err) == cfs.Unavailable && !errors.As(err, new(*wire.RemoteError)) {
