@@ -18,19 +18,25 @@ func (f *File) Read(ctx context.Context, p []byte, off uint64) (int, error) {
 	if err := f.c.sessions.Bytes.Wait(ctx, 0); err != nil {
 		return 0, err
 	}
-	w := f.n.streams.Advance(off, uint64(len(p)), f.c.stripes.MaxReadAhead(f.c.cfg.InFlightBytes))
-	defer w.Done()
-	if !w.Empty() {
-		if x, ok := f.n.knownExtents(off); ok {
-			f.c.stripes.ReadAhead(x.rows, w)
-		}
-	}
+	defer f.readAhead(off, len(p)).Done()
 	k, err := f.n.read(ctx, p, off)
 	if err == nil {
 		f.c.sessions.Bytes.Charge(float64(k))
 		f.accessed()
 	}
 	return k, err
+}
+
+// readAhead records the start of a read, and loads what a sequential reader will need next. The
+// caller calls Done on the result after the read.
+func (f *File) readAhead(off uint64, n int) stripeio.Window {
+	w := f.n.streams.Advance(off, uint64(n), f.c.stripes.MaxReadAhead(f.c.cfg.InFlightBytes))
+	if !w.Empty() {
+		if x, ok := f.n.knownExtents(off); ok {
+			f.c.stripes.ReadAhead(x.rows, w)
+		}
+	}
+	return w
 }
 
 func (n *inode) read(ctx context.Context, p []byte, off uint64) (int, error) {

@@ -72,6 +72,7 @@ type Client struct {
 	full          deviceSet // devices that recently had no space; they can still be read
 	slow          slowDevices
 	links         links
+	oldServers    oldServers
 	reads, writes flightWindow
 	retries       byteBudget // of puts
 	hedging       *hedging
@@ -82,6 +83,7 @@ type Client struct {
 	sealed        BufferPool // encrypted copies of the stripes that are being written
 	parity        BufferPool
 	scratch       BufferPool // parts that cannot be received in place
+	vectors       sync.Pool  // of *vector
 
 	ctx    context.Context // of background work
 	cancel context.CancelFunc

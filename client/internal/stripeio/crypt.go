@@ -56,18 +56,41 @@ func (s *stripeCipher) apply(dst, src []byte, off uint32) {
 // cipherFor returns the cipher of a stripe in g. It returns ErrShardMissing if the group no longer
 // exists.
 func (c *Client) cipherFor(ctx context.Context, g *cfs.PG, id cfs.StripeID) (*stripeCipher, error) {
-	if g == nil || g.Key == 0 {
-		return nil, nil
-	}
-	const spread = 0x9e3779b97f4a7c15 // Different sessions start at different slots.
-	ref, slot := GroupRef{g.ID, g.Salt}, &c.keys.ciphers[(uint64(id.Session)*spread+id.Counter)%cipherSlots]
-	if s := slot.Load(); s != nil && s.id == id && s.group == ref {
+	if s, ok := c.knownCipher(g, id); ok {
 		return s, nil
 	}
+	ref := GroupRef{g.ID, g.Salt}
 	groupKey, err := c.groupKey(ctx, ref)
 	if err != nil {
 		return nil, err
 	}
+	return c.keys.derive(ref, groupKey, id)
+}
+
+// knownCipher is like cipherFor, but returns false if that would have to fetch the group's key.
+func (c *Client) knownCipher(g *cfs.PG, id cfs.StripeID) (*stripeCipher, bool) {
+	if g == nil || g.Key == 0 {
+		return nil, true
+	}
+	ref := GroupRef{g.ID, g.Salt}
+	if s := c.keys.slot(id).Load(); s != nil && s.id == id && s.group == ref {
+		return s, true
+	}
+	groupKey := c.keys.lookUp(ref)
+	if groupKey == nil {
+		return nil, false
+	}
+	s, err := c.keys.derive(ref, groupKey, id)
+	return s, err == nil
+}
+
+func (k *keyCache) slot(id cfs.StripeID) *atomic.Pointer[stripeCipher] {
+	const spread = 0x9e3779b97f4a7c15 // Different sessions start at different slots.
+	return &k.ciphers[(uint64(id.Session)*spread+id.Counter)%cipherSlots]
+}
+
+// derive computes and caches the cipher of a stripe.
+func (k *keyCache) derive(ref GroupRef, groupKey []byte, id cfs.StripeID) (*stripeCipher, error) {
 	info := binary.LittleEndian.AppendUint64([]byte("claudefs stripe "), uint64(id.Session))
 	key, err := hkdf.Expand(sha256.New, groupKey, string(binary.LittleEndian.AppendUint64(info, id.Counter)), stripeKeyBytes)
 	if err != nil {
@@ -78,7 +101,7 @@ func (c *Client) cipherFor(ctx context.Context, g *cfs.PG, id cfs.StripeID) (*st
 		return nil, err
 	}
 	s := &stripeCipher{ref, id, block}
-	slot.Store(s)
+	k.slot(id).Store(s)
 	return s, nil
 }
 

@@ -23,6 +23,12 @@
 // A stream is a sequential reader of a file (streams.go). Its window is the range after its latest
 // read that is loaded into the cache (readahead.go).
 //
+// # Batches
+//
+// A Batch fetches the parts of many small reads with one vectored get for each server, and never
+// blocks. It handles only success: a read that fails or is late goes back to its caller, which uses
+// Read for the hedges, reconstructions and retries.
+//
 // # Bad networks
 //
 // Requests time out on lack of progress. A window limits the bytes in flight, and budgets limit

@@ -83,7 +83,7 @@ func (c *Client) complete(attempt context.Context, q *partRequest) error {
 			c.noteFailure(device, err)
 		}
 		return err
-	case n != len(p.buf) || len(crcs) != 4*n/cfs.BlockSize:
+	case n != len(p.buf) || len(crcs) != crcBytesFor(n):
 		return cfs.Errorf(op, cfs.BadRequest, "requested %d bytes, received %d with %d bytes of checksums", len(p.buf), n, len(crcs))
 	}
 	first := p.off / cfs.BlockSize

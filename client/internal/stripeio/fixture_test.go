@@ -26,6 +26,8 @@ type fixture struct {
 	shards  map[uint64]map[uint32]storedShard // by stripe counter and shard
 	blocked map[uint32]chan struct{}          // fetches of the shard wait until the channel is closed
 	fetches map[uint32]int
+	gets    int  // requests
+	old     bool // it ignores further ranges of a get
 }
 
 type storedShard struct{ data, crcs []byte }
@@ -95,9 +97,31 @@ func (f *fixture) Serve(ctx context.Context, r *wire.Request) (wire.Response, er
 		if err := r.Decode(&m); err != nil {
 			return wire.Response{}, err
 		}
-		return f.getShard(ctx, &m)
+		return f.get(ctx, &m)
 	}
 	return wire.Response{}, nil
+}
+
+func (f *fixture) get(ctx context.Context, m *wirepb.GetShard) (wire.Response, error) {
+	f.mu.Lock()
+	f.gets++
+	single := f.old || len(m.More) == 0
+	f.mu.Unlock()
+	if single {
+		return f.getShard(ctx, m)
+	}
+	ranges, reply := []*wirepb.GetShard{m}, &wirepb.GetShardReply{}
+	for _, r := range m.More {
+		ranges = append(ranges, &wirepb.GetShard{Key: &wirepb.ShardKey{StripeCounter: r.StripeCounter, Shard: r.Shard}, Off: r.Off, Len: r.Len})
+	}
+	var payload [][]byte
+	for i, r := range ranges {
+		if resp, err := f.getShard(ctx, r); err == nil {
+			reply.Served |= 1 << i
+			reply.Crcs, payload = append(reply.Crcs, resp.Body.(*wirepb.GetShardReply).Crcs...), append(payload, resp.Payload...)
+		}
+	}
+	return wire.Response{Body: reply, Payload: payload}, nil
 }
 
 func (f *fixture) getShard(ctx context.Context, m *wirepb.GetShard) (wire.Response, error) {

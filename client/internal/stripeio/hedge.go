@@ -47,6 +47,7 @@ const (
 // hedging is the state that all hedges share.
 type hedging struct {
 	small, large latencies
+	vectors      latencies // of a Batch
 	slots        chan struct{}
 	budget       byteBudget
 	pool         sync.Pool // of *hedge
@@ -62,6 +63,7 @@ func newHedging() *hedging {
 func (h *hedging) setDelay(d time.Duration) {
 	h.small.delayNS.Store(int64(d))
 	h.large.delayNS.Store(int64(d))
+	h.vectors.delayNS.Store(int64(d))
 }
 
 // SetHedgeDelay sets the wait before a hedge, until it is next recomputed from measured latencies.
@@ -299,8 +301,13 @@ func (c *Client) hedgeDelay(device cfs.DeviceID, n uint32) time.Duration {
 // noteWin records a fetch of n bytes that succeeded before any hedge.
 func (c *Client) noteWin(device cfs.DeviceID, n uint32, start time.Time) {
 	c.hedging.class(n).add(time.Since(start))
-	if c.hedging.budget.earn(int(n)); time.Since(start) < quickFetch {
-		c.hedging.budget.add(maxHedgeCost * int(n))
-	}
+	c.hedging.earn(int(n), time.Since(start))
 	c.slow.won(device)
+}
+
+// earn credits the budget for n bytes that were fetched in the given time.
+func (h *hedging) earn(n int, took time.Duration) {
+	if h.budget.earn(n); took < quickFetch {
+		h.budget.add(maxHedgeCost * n)
+	}
 }

@@ -45,15 +45,11 @@ func (c *Client) Prefetch(extents []cfs.Extent) {
 // readCached serves the reads of one extent from the cache, loading the stripe if that pays off. It
 // returns false if the caller has to fetch the shards. total is the size of the whole request.
 func (c *Client) readCached(ctx context.Context, reads []shardRead, total int, key *stripeCipher) bool {
-	rd, last := &reads[0], &reads[len(reads)-1]
+	rd := &reads[0]
 	if rd.group == nil || rd.cacheFill {
 		return false
 	}
-	wanted := stripeRange{rd.extent.Stripe, rd.stripeOff(), last.stripeOff() + last.r.DataLen}
-	e := c.cache.get(wanted)
-	if e == nil && rd.extent.StripeLen > cfs.SmallStripe {
-		e = c.onMiss(rd.extent, rd.group, wanted, total)
-	}
+	e, wanted := c.entryFor(reads, total)
 	if e == nil {
 		return false
 	}
@@ -68,11 +64,28 @@ func (c *Client) readCached(ctx context.Context, reads []shardRead, total int, k
 		rd.err = e.err
 		return errors.Is(e.err, ErrShardMissing) // Otherwise the requested shards may be readable.
 	}
+	e.copyTo(reads, key)
+	return true
+}
+
+// entryFor returns the entry that holds, or will hold, the reads of one extent, and their range. It
+// returns nil if the caller has to fetch the shards. Otherwise the caller releases the entry.
+func (c *Client) entryFor(reads []shardRead, total int) (*cacheEntry, stripeRange) {
+	rd, last := &reads[0], &reads[len(reads)-1]
+	wanted := stripeRange{rd.extent.Stripe, rd.stripeOff(), last.stripeOff() + last.r.DataLen}
+	e := c.cache.get(wanted)
+	if e == nil && rd.extent.StripeLen > cfs.SmallStripe {
+		e = c.onMiss(rd.extent, rd.group, wanted, total)
+	}
+	return e, wanted
+}
+
+// copyTo fills the reads from a loaded entry.
+func (e *cacheEntry) copyTo(reads []shardRead, key *stripeCipher) {
 	for i := range reads {
 		off := reads[i].stripeOff()
 		key.apply(reads[i].dst, e.data[off-e.blocks().off:][:reads[i].r.DataLen], off)
 	}
-	return true
 }
 
 // onMiss decides whether to load an uncached stripe. For a large but partial read of a degraded

@@ -35,8 +35,12 @@ type shardRead struct {
 // the map again. With confirmed set, the extents are known to be current, so Read reconstructs the
 // shard and reports it instead.
 func (c *Client) Read(ctx context.Context, extents []cfs.Extent, off uint64, p []byte, confirmed bool) error {
+	return c.readShards(ctx, c.plan(nil, extents, off, p), confirmed)
+}
+
+// plan appends the reads that fill p, and fills the ranges that are not in stripes.
+func (c *Client) plan(reads []shardRead, extents []cfs.Extent, off uint64, p []byte) []shardRead {
 	pos, end := off, off+uint64(len(p))
-	var reads []shardRead
 	first := sort.Search(len(extents), func(i int) bool { return extents[i].End() > off })
 	for i := first; i < len(extents) && extents[i].Off < end; i++ {
 		x := &extents[i]
@@ -46,7 +50,7 @@ func (c *Client) Read(ctx context.Context, extents []cfs.Extent, off uint64, p [
 		pos = to
 	}
 	clear(p[pos-off:])
-	return c.readShards(ctx, reads, confirmed)
+	return reads
 }
 
 // planExtent appends the reads that fill p from x, starting skip bytes into it. If x is not in a
