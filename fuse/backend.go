@@ -144,6 +144,9 @@ type backend struct {
 	// usageOf is Client.UsageOf. It takes the cluster's inode numbers.
 	usageOf func(context.Context, cfs.Ino, cfs.OwnerKind, uint32) (client.OwnerUsage, error)
 
+	// newReadBatch is Client.NewReadBatch, or nil if the files are not a client's.
+	newReadBatch func(client.ReadLoop) client.ReadBatch
+
 	root cfs.Ino // the cluster's number for the mount's root; 0 for cfs.RootIno
 	cpus int     // the number of CPUs to assume; 0 for this machine's
 
@@ -193,5 +196,5 @@ func (clientCopier) CopyRange(ctx context.Context, src, dst file, srcOff, dstOff
 
 func clientBackend(c *client.Client) backend {
 	return backend{namespace: c, inodes: clientInodes{c}, syncer: c, leases: c, pageRights: c, xattrs: c, copier: clientCopier{}, tmpfiles: clientInodes{c}, locker: c, explorer: c,
-		usageOf: c.UsageOf}
+		usageOf: c.UsageOf, newReadBatch: c.NewReadBatch}
 }

@@ -284,53 +284,6 @@ func (fs *fileSystem) handleForWrite(r *request, fh uint64) (*openFile, error) {
 	return h, err
 }
 
-// Read reads into buf, which is what goes back to the kernel.
-func (fs *fileSystem) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.ReadResult, gofuse.Status) {
-	r := fs.begin(opRead, cancel, &in.InHeader)
-	var n int
-	var err error
-	if fs.snapshot.skipsOpens() {
-		n, err = fs.snapshot.readers.read(r, buf, in.Offset)
-	} else {
-		n, err = fs.readHandle(r, in, buf)
-	}
-	if err != nil {
-		return nil, r.end(err)
-	}
-	fs.metrics.bytes.read.Add(float64(n))
-	fs.users.Read(in.Uid, n)
-	return gofuse.ReadResultData(buf[:n]), r.end(nil)
-}
-
-func (fs *fileSystem) readHandle(r *request, in *gofuse.ReadIn, buf []byte) (int, error) {
-	h, err := fs.handle(in.Fh)
-	if err != nil {
-		return 0, err
-	}
-	if h.usesPages(in.Flags) {
-		fs.caches.pages.begin(h.ino)
-		defer fs.caches.pages.end(h.ino)
-	}
-	if err := h.pass.Push(r, in.Offset, uint64(len(buf))); err != nil {
-		return 0, err
-	}
-	direct := in.ReadFlags&gofuse.READ_LOCKOWNER != 0 // Only direct reads name an owner.
-	if direct {
-		fs.evictBypassedPages(h, in.Offset, len(buf))
-	} else {
-		fs.caches.filling.swap(h.ino, fs.caches.now())
-		h.view.filled()
-	}
-	n, err := h.pass.Read(r, h.file, buf, in.Offset)
-	if err == nil && !direct {
-		fs.caches.pagesFilled(h.ino)
-		if n < len(buf) {
-			h.view.readShort(in.Offset + uint64(n))
-		}
-	}
-	return n, err
-}
-
 // usesPages reports that the kernel has pages locked for a READ or WRITE with these flags. Where a handle is read and written past
 // them it has for mappings alone.
 func (h *openFile) usesPages(flags uint32) bool {

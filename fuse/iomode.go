@@ -59,7 +59,12 @@ func isAppender(flags uint32) bool {
 // directly, so that mappings of the file stay coherent with h. Since Linux 6.6 the kernel does
 // this itself. Calling it for a request that fills or writes back a page would deadlock.
 func (fs *fileSystem) evictBypassedPages(h *openFile, off uint64, n int) {
-	if !fs.directMaps && h.mode == kernel.IOShared && n > 0 {
+	if fs.mustEvictPages(h) && n > 0 {
 		fs.caches.tell(tellInode, fs.kernel.InvalidateInode(h.ino, int64(off), int64(n)))
 	}
+}
+
+// mustEvictPages reports whether evictBypassedPages applies to a handle.
+func (fs *fileSystem) mustEvictPages(h *openFile) bool {
+	return !fs.directMaps && h.mode == kernel.IOShared
 }

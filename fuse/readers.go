@@ -52,17 +52,22 @@ func (t *readers) use(r *request, do func(file) (last bool, err error)) error {
 		}
 	}
 	last, err := do(f.file)
+	t.release(r.node, f, last)
+	return err
+}
+
+// release ends a use that began with acquire. If last is set, no further request is expected.
+func (t *readers) release(i cfs.Ino, f *reader, last bool) {
 	t.mu.Lock()
 	f.users, f.lastUsed = f.users-1, time.Now()
 	done := f.users == 0 && (last || len(t.open) > maxIdleReaders)
 	if done {
-		delete(t.open, r.node)
+		delete(t.open, i)
 	}
 	t.mu.Unlock()
 	if done {
 		t.close(f.file)
 	}
-	return err
 }
 
 // acquire returns the open file of an inode. If there is none, it uses opened, which may be nil.

@@ -39,6 +39,13 @@ type LoopHandler interface {
 	Posted(tag uint32)
 }
 
+// BatchHandler is a LoopHandler that collects work from several events.
+type BatchHandler interface {
+	LoopHandler
+	// Drained is called after the pending events have been handled, before the loop waits again.
+	Drained()
+}
+
 // Loop is a ring of one thread, which submits commands and deals with each answer where it comes: for a
 // driver that answers when it has something to ask, so that nobody waits for any one command. One
 // system call takes what is to be submitted, and waits for the next answer.
@@ -194,6 +201,7 @@ func (l *Loop) Post(tag uint32) error {
 
 // run is the loop's life.
 func (l *Loop) run(h LoopHandler) error {
+	batch, _ := h.(BatchHandler)
 	l.armWake()
 	for !l.stop {
 		for all := l.take(); len(all) > 0; all = l.take() {
@@ -203,6 +211,9 @@ func (l *Loop) run(h LoopHandler) error {
 		}
 		if l.stop {
 			return nil
+		}
+		if batch != nil {
+			batch.Drained()
 		}
 		wait := uint32(1)
 		if !l.q.empty() {

@@ -3,6 +3,7 @@ package iopath
 import "golang.org/x/sys/unix"
 
 const (
+	opPoll   = 6
 	opSend   = 26
 	opRecv   = 27
 	opSendZC = 47
@@ -13,6 +14,12 @@ const (
 // Recv queues a receive from a socket. Like Send and Read, it may be called only on the loop's
 // thread, and the caller must keep p reachable until the handler has the result.
 func (l *Loop) Recv(tag uint32, socket int, p []byte) { l.transfer(opRecv, tag, int32(socket), p) }
+
+// AwaitReadable queues a wait that completes once, when fd can be read or has failed.
+func (l *Loop) AwaitReadable(tag uint32, fd int) {
+	s := l.next()
+	s.Op, s.Fd, s.UserData, s.OpFlags = opPoll, int32(fd), uint64(tag), unix.POLLIN
+}
 
 // Send queues a send to a socket, which may be short.
 func (l *Loop) Send(tag uint32, socket int, p []byte) {

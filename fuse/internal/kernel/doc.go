@@ -21,6 +21,8 @@
 // threads and grows to maxDepth. If the queues do not fit in Config.RequestBytes, or the kernel
 // rejects one of the first entries, Start uses /dev/fuse instead.
 //
+// Concurrent small READs of one queue move to its batchLoop, which fetches them together.
+//
 // Lock waits could occupy all threads, so goroutines serve them, and the thread registers another
 // entry for the unlock. The kernel never takes an entry back. A thread with several entries passes
 // every request to a goroutine, so that a request in one entry never waits for that in another.

@@ -19,17 +19,19 @@ import (
 const (
 	// maxStrays bounds the running requests that came through /dev/fuse despite the queues.
 	maxStrays = 64
-	// interruptTries bounds the retries of an INTERRUPT that has overtaken its request.
-	interruptTries = 10
+	// interruptTries bounds the retries of an INTERRUPT that has overtaken its request, or whose
+	// READ is in a batch. They take 4 s, which is longer than a batch waits for a silent server.
+	interruptTries = 12
 )
 
 // uring is the io_uring transport. See Documentation/filesystems/fuse/fuse-io-uring.rst in Linux.
 type uring struct {
-	cfg    Config
-	fs     FileSystem
-	fd     int // /dev/fuse, or -1 if nothing is mounted
-	conn   *Conn
-	server *gofuse.ProtocolServer
+	cfg     Config
+	fs      FileSystem
+	batcher ReadBatcher // fs, or nil
+	fd      int         // /dev/fuse, or -1 if nothing is mounted
+	conn    *Conn
+	server  *gofuse.ProtocolServer
 
 	depth        int
 	payloadBytes int // of an entry
@@ -48,6 +50,9 @@ type uring struct {
 
 	mu    sync.Mutex
 	async map[uint64]struct{} // the unique numbers of the workers' requests
+	// reads has the interrupt channels of the Reads that are blocking, by their unique numbers.
+	reads map[uint64]chan struct{}
+	ended bool // interruptAll has been called
 }
 
 func (u *uring) start(mount func() (int, error)) error {
@@ -64,8 +69,11 @@ func (u *uring) start(mount func() (int, error)) error {
 	u.ready, u.mounted = make(chan error, cpus*initialThreads), make(chan struct{})
 	u.started, u.payloadBytes = make(chan struct{}), cmp.Or(u.cfg.PayloadBytes, payloadBytes(os.Getpagesize()))
 	u.strays, u.async = make(chan struct{}, maxStrays), map[uint64]struct{}{}
+	u.reads = map[uint64]chan struct{}{}
+	u.batcher, _ = u.fs.(ReadBatcher)
 	for id := range cpus {
 		q := &uringQueue{u: u, id: id}
+		q.batch.q, q.batch.done = q, make(chan struct{})
 		if q.payloads, err = mapPayloads(u.depth * u.payloadBytes); err != nil {
 			u.free()
 			return fmt.Errorf("%w: %w", ErrNoURing, err)
@@ -127,6 +135,9 @@ func (u *uring) Serve() {
 	logReadError(u.cfg.Logger, u.readDev())
 	u.interruptAll()
 	u.threads.Wait()
+	for _, q := range u.queues {
+		q.batch.stop()
+	}
 	u.workers.Wait()
 	u.free()
 	closeDev(u.cfg.Logger, u.fd)
@@ -197,10 +208,42 @@ func (u *uring) handleAsync(in [][]byte, head, payload []byte) int {
 	return n
 }
 
-// deliverInterrupt passes an INTERRUPT to go-fuse. If it has overtaken its request, the daemon must
+// finishRead finishes an entry's Read, and lets an INTERRUPT find it while it blocks.
+func (u *uring) finishRead(e *uringEntry) {
+	if e.read.Ready() {
+		e.finishRead(nil)
+		return
+	}
+	interrupted := make(chan struct{})
+	u.mu.Lock()
+	if u.ended {
+		close(interrupted)
+	} else {
+		u.reads[e.unique] = interrupted
+	}
+	u.mu.Unlock()
+	e.finishRead(interrupted)
+	u.mu.Lock()
+	delete(u.reads, e.unique)
+	u.mu.Unlock()
+}
+
+// interrupt interrupts a request. It returns false if the request is unknown or in a batch.
+func (u *uring) interrupt(unique uint64) bool {
+	u.mu.Lock()
+	interrupted, ok := u.reads[unique]
+	delete(u.reads, unique)
+	u.mu.Unlock()
+	if ok {
+		close(interrupted)
+	}
+	return ok || interrupt(u.server, unique)
+}
+
+// deliverInterrupt interrupts a request. If it has overtaken its request, the daemon must
 // retry it: the kernel does so only for requests that came through /dev/fuse.
 func (u *uring) deliverInterrupt(unique uint64) {
-	if interrupt(u.server, unique) {
+	if u.interrupt(unique) {
 		return
 	}
 	u.workers.Go(func() {
@@ -210,7 +253,7 @@ func (u *uring) deliverInterrupt(unique uint64) {
 			case <-u.cfg.Aborted:
 				return
 			}
-			if interrupt(u.server, unique) {
+			if u.interrupt(unique) {
 				return
 			}
 		}
@@ -220,7 +263,8 @@ func (u *uring) deliverInterrupt(unique uint64) {
 // interruptAll interrupts all running requests.
 func (u *uring) interruptAll() {
 	u.mu.Lock()
-	all := slices.Collect(maps.Keys(u.async))
+	u.ended = true
+	all := slices.AppendSeq(slices.Collect(maps.Keys(u.async)), maps.Keys(u.reads))
 	u.mu.Unlock()
 	for _, q := range u.queues {
 		q.mu.Lock()
@@ -232,6 +276,6 @@ func (u *uring) interruptAll() {
 		q.mu.Unlock()
 	}
 	for _, unique := range all {
-		interrupt(u.server, unique)
+		u.interrupt(unique)
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/iopath"
@@ -38,6 +37,8 @@ const (
 	firstKick = 1 << 62
 	// maxKickFiles bounds the open files that kickWithOpenFile tries.
 	maxKickFiles = 64
+	// returnedTag is posted to a thread when the batchLoop returns its entry.
+	returnedTag = 1 << 31
 	// hugePageBytes is the size of a transparent huge page on a machine with 4 KiB pages.
 	hugePageBytes = 2 << 20
 )
@@ -47,9 +48,12 @@ const (
 type uringQueue struct {
 	u        *uring
 	id       int
-	busy     atomic.Int32 // threads with a request
+	busy     atomic.Int32 // threads whose entry has a request
 	size     atomic.Int32 // len(threads)
 	payloads []byte       // the first payload buffer of each thread
+
+	smallReads atomic.Int32 // READs of up to maxBatchedRead bytes in progress
+	batch      batchLoop
 
 	mu      sync.Mutex
 	threads []*uringThread
@@ -69,6 +73,7 @@ type uringThread struct {
 
 // uringEntry holds a request, and then its reply.
 type uringEntry struct {
+	thread        *uringThread
 	tag           uint32
 	mem           []byte
 	head, payload []byte // in mem, except that a thread's first payload is in uringQueue.payloads
@@ -78,9 +83,11 @@ type uringEntry struct {
 	in             [3][]byte
 	op             uint32
 	unique, commit uint64
-	payloadBytes   int  // of the request
-	replyBytes     int  // with the header
-	busy           bool // a goroutine serves it, and uringQueue.busy counts it
+	payloadBytes   int   // of the request
+	replyBytes     int   // with the header
+	busy           bool  // a goroutine serves it, and uringQueue.busy counts it
+	read           Read  // set from ReadBatcher.BeginRead until its Finish
+	result         int32 // of the last command, if the batchLoop has received it
 }
 
 // mapAnonymous maps n bytes, which take no memory until they are used.
@@ -178,7 +185,7 @@ func (t *uringThread) register() error {
 	if err != nil {
 		return err
 	}
-	e := &uringEntry{tag: uint32(len(t.entries)), mem: mem, head: mem[:headBytes], payload: mem[payloadAt:]}
+	e := &uringEntry{thread: t, tag: uint32(len(t.entries)), mem: mem, head: mem[:headBytes], payload: mem[payloadAt:]}
 	if ownBytes == 0 {
 		e.payload = t.q.payloads[t.index*size:][:size:size]
 	}
@@ -188,15 +195,15 @@ func (t *uringThread) register() error {
 	}
 	t.entries = append(t.entries, e)
 	t.live++
-	t.submit(&iopath.FileCommand{Tag: e.tag, Op: cmdRegister, Vec: e.vec[:]}, 0)
+	t.q.submit(t.loop, &iopath.FileCommand{Tag: e.tag, Op: cmdRegister, Vec: e.vec[:]}, 0)
 	return nil
 }
 
 // submit fills in struct fuse_uring_cmd_req and submits c.
-func (t *uringThread) submit(c *iopath.FileCommand, commit uint64) {
+func (q *uringQueue) submit(ring *iopath.Loop, c *iopath.FileCommand, commit uint64) {
 	binary.LittleEndian.PutUint64(c.Own[8:], commit)
-	binary.LittleEndian.PutUint16(c.Own[16:], uint16(t.q.id))
-	t.loop.Submit(c)
+	binary.LittleEndian.PutUint16(c.Own[16:], uint16(q.id))
+	ring.Submit(c)
 }
 
 // Answered implements iopath.LoopHandler. The entry has a request, or the kernel has canceled it.
@@ -222,11 +229,61 @@ func (t *uringThread) Answered(tag uint32, res int32) {
 	default:
 		q.markBusy()
 		t.loop.SetRoaming(e.isLargeReadAhead())
+		if q.u.batcher != nil && e.isSmallRead() {
+			t.serveSmallRead(e)
+			return
+		}
+		t.serve(e)
+	}
+}
+
+// serve answers the request of the thread's only entry, which markBusy has counted.
+func (t *uringThread) serve(e *uringEntry) {
+	if u := t.q.u; e.read != nil {
+		u.finishRead(e)
+	} else {
 		t.serving.Store(e.unique)
-		e.replyBytes = q.u.handle(e.in[:], e.head[:outHeaderBytes], e.payload)
+		e.replyBytes = u.handle(e.in[:], e.head[:outHeaderBytes], e.payload)
 		t.serving.Store(0)
-		q.busy.Add(-1)
-		t.reply(e)
+	}
+	t.q.busy.Add(-1)
+	t.reply(e)
+}
+
+// serveSmallRead lends the entry to the batchLoop if the queue has other small READs. A lone READ
+// is faster without a second thread.
+func (t *uringThread) serveSmallRead(e *uringEntry) {
+	q := t.q
+	if q.smallReads.Add(1) > 1 && q.beginRead(e) && e.read.Batchable() && q.batch.lend(e) {
+		return
+	}
+	t.serve(e)
+	q.smallReads.Add(-1)
+}
+
+// beginRead sets e.read if the request is a small READ that the file system can begin.
+func (q *uringQueue) beginRead(e *uringEntry) bool {
+	if e.isSmallRead() {
+		in := e.readIn()
+		e.read = q.u.batcher.BeginRead(in, e.payload[:in.Size])
+	}
+	return e.read != nil
+}
+
+// giveBack returns the entry that the thread has lent. The batchLoop calls it.
+func (t *uringThread) giveBack() {
+	if err := t.loop.Post(returnedTag); err != nil {
+		t.q.u.cfg.Logger.Error("cannot pass a FUSE request to its thread", "queue", t.q.id, "err", err)
+	}
+}
+
+// takeBack continues with the entry that the batchLoop has returned.
+func (t *uringThread) takeBack() {
+	if e := t.entries[0]; e.read == nil {
+		t.Answered(e.tag, e.result)
+	} else {
+		t.serve(e)
+		t.q.smallReads.Add(-1)
 	}
 }
 
@@ -277,23 +334,19 @@ func (t *uringThread) startWorker(e *uringEntry) {
 	})
 }
 
-// Posted implements iopath.LoopHandler. A goroutine has put a reply into the entry.
+// Posted implements iopath.LoopHandler. A goroutine has put a reply into the entry, or the
+// batchLoop has returned it.
 func (t *uringThread) Posted(tag uint32) {
+	if tag == returnedTag {
+		t.takeBack()
+		return
+	}
 	e := t.entries[tag]
 	if t.async--; e.busy {
 		e.busy = false
 		t.q.busy.Add(-1)
 	}
 	t.reply(e)
-}
-
-// isLargeReadAhead reports whether the request is a large READ for the page cache. The reader does
-// not wait for it, and needs its CPU to copy earlier pages.
-func (e *uringEntry) isLargeReadAhead() bool {
-	const sizeAt, readFlagsAt, large = 16, 20, 256 << 10 // of fuse_read_in
-	in := e.head[opHeaderAt:]
-	return e.op == opRead && binary.LittleEndian.Uint32(in[sizeAt:]) >= large &&
-		binary.LittleEndian.Uint32(in[readFlagsAt:])&gofuse.READ_LOCKOWNER == 0
 }
 
 // parse splits the entry's request into its parts, and reports whether their sizes are valid.
@@ -308,13 +361,15 @@ func (e *uringEntry) parse() bool {
 	return true
 }
 
-// reply submits the entry's reply, which frees it for the next request.
-func (t *uringThread) reply(e *uringEntry) {
+func (t *uringThread) reply(e *uringEntry) { t.q.reply(t.loop, e, e.tag) }
+
+// reply submits the entry's reply. The same ring receives the entry's next request, with the tag.
+func (q *uringQueue) reply(ring *iopath.Loop, e *uringEntry, tag uint32) {
 	payload := e.replyBytes - outHeaderBytes
 	if keep := max(payload, keptBytes); e.tag > 0 && e.payloadBytes > keep {
 		// There may be many additional entries, and they may stay idle for long.
 		_ = unix.Madvise(e.payload[roundUp(keep, os.Getpagesize()):], unix.MADV_DONTNEED)
 	}
 	binary.LittleEndian.PutUint32(e.head[payloadSizeAt:], uint32(payload))
-	t.submit(&iopath.FileCommand{Tag: e.tag, Op: cmdCommitAndFetch}, e.commit)
+	q.submit(ring, &iopath.FileCommand{Tag: tag, Op: cmdCommitAndFetch}, e.commit)
 }

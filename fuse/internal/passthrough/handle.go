@@ -74,6 +74,9 @@ func (h *Handle) countPinHandle(by int) {
 	h.pin.progress.Notify()
 }
 
+// UsesCache reports whether a READ involves a file in the cache directory.
+func (h *Handle) UsesCache() bool { return h.pin != nil || h.fill.Load() != nil }
+
 // BackingID returns the backing file's ID for the reply to OPEN, or 0.
 func (h *Handle) BackingID() int32 {
 	if h.pin == nil {
