@@ -70,6 +70,26 @@ func ExampleClient_Create() {
 	// Output: AAAABBBB <nil>
 }
 
+// One call reads a training batch's records, wherever they are.
+func ExampleClient_ReadRanges() {
+	ctx := context.Background()
+	c := dial(ctx)
+	defer c.Close(ctx)
+	if err := c.WriteFile(ctx, "records", []byte("AAAABBBBCCCC"), 0o644); err != nil {
+		log.Fatal(err)
+	}
+
+	f, err := c.Open(ctx, "records")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer f.Close()
+	batch := []sdk.Range{{File: f, Off: 8, Buf: make([]byte, 4)}, {File: f, Off: 0, Buf: make([]byte, 4)}}
+	err = c.ReadRanges(ctx, batch)
+	fmt.Println(string(batch[0].Buf), string(batch[1].Buf), err)
+	// Output: CCCC AAAA <nil>
+}
+
 func ExampleClient_FS() {
 	ctx := context.Background()
 	c := dial(ctx)

@@ -67,6 +67,11 @@ func (f *File) ReadAt(p []byte, off int64) (int, error) {
 		return 0, err
 	}
 	n, err := f.file.ReadAt(f.ctx, p, uint64(off))
+	return f.readResult(p, n, err)
+}
+
+// readResult converts the result of a read into p to that of io.ReaderAt.
+func (f *File) readResult(p []byte, n int, err error) (int, error) {
 	if err == nil && n < len(p) {
 		return n, io.EOF
 	}

@@ -173,6 +173,31 @@ func (f *File) ReadAt(ctx context.Context, p []byte, off uint64) (int, error) {
 	return n, err
 }
 
+// Range is one read of ReadRanges, which sets N and Err as File.ReadAt returns them.
+type Range struct {
+	File *File
+	Off  uint64
+	Buf  []byte
+	N    int
+	Err  error
+}
+
+// ReadRanges reads all ranges concurrently; see client.Client.ReadRanges.
+func (fs *FS) ReadRanges(ctx context.Context, ranges []*Range) {
+	reads, allowed := make([]client.Range, 0, len(ranges)), make([]*Range, 0, len(ranges))
+	for _, r := range ranges {
+		if r.N, r.Err = 0, r.File.checkMode("read", perm.Read); r.Err == nil {
+			reads, allowed = append(reads, client.Range{File: r.File.file, Off: r.Off, Buf: r.Buf}), append(allowed, r)
+		}
+	}
+	fs.c.ReadRanges(ctx, reads)
+	for i, r := range allowed {
+		r.N, r.Err = reads[i].N, reads[i].Err
+		fs.users.Op(r.File.cred.UID)
+		fs.users.Read(r.File.cred.UID, r.N)
+	}
+}
+
 // WriteAt writes p at off, or at the end if the file was opened with O_APPEND. The data is durable
 // after Sync. A write by a user other than 0 clears the set-ID bits and file capabilities.
 func (f *File) WriteAt(ctx context.Context, p []byte, off uint64) (int, error) {
