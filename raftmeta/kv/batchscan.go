@@ -40,15 +40,15 @@ func (u *unwritten) next() (r row, ok bool) {
 	return r, true
 }
 
-// spareIterator keeps the iterator of a batch's last scan. A write scans once for each extent, and
-// opening an iterator costs more than moving one.
+// spareIterator keeps the iterator of the last scan, because opening an iterator costs more than
+// moving one. A write scans once for each extent, and a listing once or more for each file.
 type spareIterator struct {
 	it      *pebble.Iterator
 	settles uint64 // it sees the writes to Pebble up to this one
 }
 
 // take returns an iterator over [lo, hi) that sees that many writes.
-func (s *spareIterator) take(db *pebble.DB, settles uint64, lo, hi []byte) (*pebble.Iterator, error) {
+func (s *spareIterator) take(db pebble.Reader, settles uint64, lo, hi []byte) (*pebble.Iterator, error) {
 	it := s.it
 	if it == nil || s.settles != settles || it.Error() != nil {
 		return db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})

@@ -46,6 +46,8 @@ func (s *pebbleStore) dropLatest() {
 type pebbleView struct {
 	s   *sharedSnapshot
 	err error // set if committed writes did not reach Pebble; every read then fails
+	// spares are selected by the first byte of a range, so that each stays near its last position.
+	spares [7]spareIterator
 	getter
 }
 
@@ -61,15 +63,22 @@ func (v *pebbleView) Scan(lo, hi []byte, fn func(k, v []byte) (bool, error)) err
 	if v.err != nil {
 		return v.err
 	}
-	it, err := v.s.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
+	spare := &v.spares[0]
+	if len(lo) > 0 {
+		spare = &v.spares[int(lo[0])%len(v.spares)]
+	}
+	it, err := spare.take(v.s.Snapshot, 0, lo, hi)
 	if err != nil {
 		return wrap("scan state", v.dir, err)
 	}
-	defer it.Close() // It would repeat the scan's error.
+	defer spare.replace(it, 0)
 	return v.scan(it, fn)
 }
 
 func (v *pebbleView) Close() error {
+	for i := range v.spares {
+		v.spares[i].replace(nil, 0)
+	}
 	s := v.s
 	v.s = nil // A second Close must not release another view's reference.
 	s.release()
