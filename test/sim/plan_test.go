@@ -168,7 +168,7 @@ func (p *plan) pickLevel(rng *rand.Rand) {
 		p.Level = pick(rng, cfs.LevelBase, cfs.LevelScale, cfs.LevelScale, p.Level)
 	}
 	p.Encrypt = p.Encrypt && p.Level >= cfs.LevelVolumes
-	needs := map[string]cfs.Level{"nfs": cfs.LevelGateways, "s3": cfs.LevelObjects, "tenants": cfs.LevelTenants}
+	needs := map[string]cfs.Level{"nfs": cfs.LevelGateways, "s3": cfs.LevelObjects, "tenants": cfs.LevelTenants, "data set": cfs.LevelVolumes}
 	p.Workloads = slices.DeleteFunc(p.Workloads, func(name string) bool { return p.Level < needs[name] })
 }
 

@@ -42,6 +42,7 @@ var workloads = map[string]workload{
 	"ranges":           startRanges,
 	"packs":            startPacks,
 	"shared directory": startSharedDir,
+	"data set":         startDataSet,
 	"tenants":          startTenants,
 	"coherence":        startCoherence,
 	"mappings":         startMappings,
