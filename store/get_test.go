@@ -21,8 +21,9 @@ func TestVectoredGet(t *testing.T) {
 	more := func(shard uint32, counter uint64, off, n uint32) *wirepb.ShardRange {
 		return &wirepb.ShardRange{Device: uint32(r.devices[shard]), StripeSession: 1, StripeCounter: counter, Shard: shard, Off: off, Len: n}
 	}
+	// The further ranges are missing, present, and past the end.
 	req := &wirepb.GetShard{Device: uint32(r.devices[0]), Key: key(st, 0), Off: block, Len: block, More: []*wirepb.ShardRange{
-		more(0, 2, 0, block), more(1, 1, 0, 2*block), more(1, 1, size, block), // missing, present, past the end
+		more(0, 2, 0, block), more(1, 1, 0, 2*block), more(1, 1, size, block),
 	}}
 	first, second := content(st, 0, size)[block:2*block], content(st, 1, size)[:2*block]
 	crcs := ec.BlockCRCs(ec.BlockCRCs(nil, st, 0, 1, first), st, 1, 0, second)

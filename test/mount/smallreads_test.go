@@ -30,7 +30,7 @@ func onOneCPU(t *testing.T, n int, work func(thread int) error) {
 			one.Set(cpu)
 		}
 	}
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(n + 1)) // A thread in a system call keeps its processor.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(n + 1)) // A blocked thread keeps its processor.
 	var wg sync.WaitGroup
 	errs := make([]error, n)
 	for i := range n {

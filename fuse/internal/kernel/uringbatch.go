@@ -16,8 +16,8 @@ const (
 // batchLoop serves the concurrent small READs of a queue from one thread, which never blocks.
 //
 // The kernel delivers an entry's next request to the ring that sent its last reply. So an entry
-// stays with the loop for as long as it gets such READs, and no other thread wakes. The loop returns
-// an entry with any other request to its thread, which is idle meanwhile.
+// stays with the loop for as long as it gets such READs, and no other thread wakes. The loop
+// returns an entry with any other request to its thread, which is idle meanwhile.
 type batchLoop struct {
 	q       *uringQueue
 	started atomic.Bool
