@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -142,7 +143,8 @@ func Unmount(mountpoint string, lazy bool) error {
 
 // Remount applies the options of o that the kernel enforces by itself. The daemon is not notified,
 // so NoAtime, Sync and DirSync stay as they were mounted, and adding Sync or DirSync is an error.
-// Remount fails with cfs.Busy if it sets ReadOnly while files are open for writing.
+// Remount fails with cfs.Busy if it sets ReadOnly while files are open for writing. A read-only
+// mount of a snapshot stays read-only, because the kernel may be opening its files by itself.
 func Remount(mountpoint string, o *Options) error {
 	return atMount("remount", mountpoint, func(point string) error {
 		m, _, err := mountinfo.At(point)
@@ -155,8 +157,24 @@ func Remount(mountpoint string, o *Options) error {
 		}
 		next := *o
 		next.NoAtime, next.Sync = false, has("sync")
+		next.ReadOnly = o.ReadOnly || has("ro") && servesSnapshot(point, m.Source)
 		return unix.Mount("", point, "", unix.MS_REMOUNT|next.flags(), "")
 	})
+}
+
+// servesSnapshot reports whether a mount's files are in a snapshot. It asks the daemon only if the
+// source suggests so.
+func servesSnapshot(point, source string) bool {
+	if !strings.Contains(source, "/"+cfs.SnapshotsDirName+"/") {
+		return false
+	}
+	dir, err := os.Open(point)
+	if err != nil {
+		return true
+	}
+	defer dir.Close()
+	first, err := dir.Readdir(1)
+	return err != nil && err != io.EOF || err == nil && cfs.Ino(first[0].Sys().(*syscall.Stat_t).Ino).IsSnapshot()
 }
 
 // atMount calls change with the place of a ClaudeFS mount, if there is one.

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/fuse"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/test/internal/harness"
@@ -65,6 +66,7 @@ func readSnapshot(t *testing.T, m *cluster.Mount) (byOp requests, total int) {
 
 // checkHandleCalls makes the calls that would otherwise name a handle.
 func checkHandleCalls(t *testing.T, m *cluster.Mount) {
+	must(t, fuse.Remount(m.Point, &fuse.Options{}))
 	if _, err := os.OpenFile(m.Point+"/sparse", os.O_WRONLY, 0); !errors.Is(err, unix.EROFS) {
 		t.Errorf("an open for writing: %v", err)
 	}
