@@ -4,6 +4,7 @@
 //	filecache.go  Cache: the directory, what it holds, how much
 //	key.go        which version of which file a name stands for
 //	fill.go       how a file gets in
+//	writequeue.go its background writes; buffers.go their memory; partfile.go their system calls
 //	ranges.go     the byte ranges that a partial file has
 //	file.go       how one is used, and when that ends
 //	write.go      files that are written here first

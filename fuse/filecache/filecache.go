@@ -1,6 +1,7 @@
 package filecache
 
 import (
+	"cmp"
 	"container/list"
 	"errors"
 	"fmt"
@@ -48,6 +49,9 @@ type Config struct {
 	SizeBytes int64
 	// MaxFiles bounds their number; 0 for enough to fill SizeBytes with files of 64 KiB.
 	MaxFiles int
+	// BufferBytes limits the memory of the data that waits for the disk. It is clamped to between
+	// 16 MiB and DefaultBufferBytes, which is also the default.
+	BufferBytes int64
 	// ClusterID is whose files these are.
 	ClusterID string
 	// Logger may be nil, for slog's default.
@@ -64,6 +68,8 @@ type Cache struct {
 	stats stats
 
 	disk      *disk
+	buffers   *bufferPool
+	writers   chan struct{}
 	verifiers chan struct{}
 	tasks     sync.WaitGroup // started under mu, unless closed is set
 
@@ -105,6 +111,10 @@ func Open(cfg Config) (*Cache, error) {
 	if cfg.MaxFiles == 0 {
 		cfg.MaxFiles = int(max(minFileLimit, cfg.SizeBytes/cachectl.MinFileBytes))
 	}
+	buffers, err := newBufferPool(cmp.Or(cfg.BufferBytes, DefaultBufferBytes))
+	if err != nil {
+		return nil, cfs.E(op, cfs.KindOf(err), err)
+	}
 	lock, err := claim(op, cfg.Dir, cfg.ClusterID)
 	if err != nil {
 		return nil, err
@@ -113,6 +123,7 @@ func Open(cfg Config) (*Cache, error) {
 		dir: filepath.Join(cfg.Dir, filesDir), lock: lock, log: cfg.Logger, limit: cfg.SizeBytes, max: cfg.MaxFiles,
 		files: map[cfs.Ino]*entry{}, used: list.New(), filling: map[cfs.Ino]bool{},
 		disk: newDisk(cfg.Logger), verifiers: make(chan struct{}, maxVerifiers),
+		buffers: buffers, writers: make(chan struct{}, maxWriters),
 	}
 	if err := c.load(); err != nil {
 		return nil, errors.Join(cfs.E(op, cfs.KindOf(err), err), lock.Close())

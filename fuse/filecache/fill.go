@@ -3,7 +3,6 @@ package filecache
 import (
 	"errors"
 	"os"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -26,21 +25,24 @@ const (
 type Fill struct {
 	c *Cache
 	e *entry // e.bytes is the space reserved so far
-	f *os.File
+	f *partFile
 
-	have     ranges
+	have     ranges // written or queued
+	seen     ranges // have, and the bytes that Offer has skipped
 	progress Progress
 	next     uint64 // the offset of the next Write
 
-	dirtyBytes  uint64 // written since writeback last started
-	writingBack atomic.Bool
+	queue        writeQueue
+	writtenBytes int64 // owned by the queue while that is writing
 }
 
 // Progress describes the content of a Fill.
 type Progress struct {
 	// StoredBytes and MissingBytes add up to the size of the file.
 	StoredBytes, MissingBytes uint64
-	// LongestRunBytes is the length of the longest contiguous stored range.
+	// SkippedBytes is the part of MissingBytes that Offer has skipped.
+	SkippedBytes uint64
+	// LongestRunBytes is the length of the longest contiguous range of stored or skipped bytes.
 	LongestRunBytes uint64
 }
 
@@ -62,7 +64,9 @@ func (c *Cache) create(k Key, reserveBytes int64) (*Fill, error) {
 		c.release(e)
 		return nil, cfs.E(fillOp, cfs.KindOf(err), err)
 	}
-	return &Fill{c: c, e: e, f: f, progress: Progress{MissingBytes: k.SizeBytes}}, nil
+	w := &Fill{c: c, e: e, f: &partFile{File: f}, progress: Progress{MissingBytes: k.SizeBytes}}
+	w.queue = writeQueue{pool: c.buffers, writers: c.writers, write: w.writeAt, copied: w.noteStored}
+	return w, nil
 }
 
 // Fits reports whether a file of the given size is within the cache's size limit.
@@ -144,64 +148,107 @@ func (w *Fill) Write(p []byte) (int, error) {
 // full, cfs.Invalid for bytes past the end of the file, and cfs.Overloaded if the content is too
 // fragmented. After an error, the caller must call Abort.
 func (w *Fill) Store(p []byte, off uint64) error {
-	if len(p) == 0 {
-		return nil
-	}
-	if size := w.e.key.SizeBytes; off > size || uint64(len(p)) > size-off {
-		return cfs.Errorf(fillOp, cfs.Invalid, "%d bytes at offset %d exceed the size of %d", len(p), off, size)
-	}
-	s := span{off, off + uint64(len(p))}
-	added, sum := uint64(0), w.e.label.sum
-	for gap := range w.have.gaps(s) {
-		added += gap.end - gap.start
-		sum.add(p[gap.start-off:gap.end-off], w.e.key.SizeBytes-gap.end)
-	}
-	if added == 0 {
-		return nil
-	}
-	if from, to := w.have.touching(s); from == to && len(w.have) >= maxRanges {
-		return cfs.Errorf(fillOp, cfs.Overloaded, "more than %d separate ranges", maxRanges)
-	}
-	if err := w.c.reserve(w.e, roundUp(w.progress.StoredBytes+added)); err != nil {
+	s, added, err := w.prepare(p, off)
+	if added == 0 || err != nil {
 		return err
 	}
-	if err := w.writeAt(p, off); err != nil {
+	if err := w.queue.flush(); err != nil {
 		return err
 	}
-	w.e.label.sum = sum
-	run := w.have.add(s)
-	w.progress.StoredBytes += added
-	w.progress.MissingBytes -= added
-	w.progress.LongestRunBytes = max(w.progress.LongestRunBytes, run.end-run.start)
-	if w.dirtyBytes += added; w.dirtyBytes >= writebackBytes && w.writingBack.CompareAndSwap(false, true) {
-		w.dirtyBytes = 0
-		go w.startWriteback()
+	if err := w.writeAt([][]byte{p[s.start-off : s.end-off]}, s.start, false); err != nil {
+		return err
 	}
+	w.noteStored(p, off)
 	return nil
 }
 
-// writeAt writes to the partial file. A write that has stalled may read p after the caller has
+// Offer is like Store, but copies p and writes it in the background. A later Offer, Sync or Commit
+// returns the error of that write. If the disk lags by Config.BufferBytes, Offer skips p instead
+// of waiting, and returns false: the bytes remain missing. p must not exceed 8 MiB.
+func (w *Fill) Offer(p []byte, off uint64) (stored bool, err error) {
+	s, added, err := w.prepare(p, off)
+	if added == 0 || err != nil {
+		return err == nil, err
+	}
+	// The first gap is always accepted, so that the file can be completed.
+	if s.start == 0 || w.have.accepts(s) {
+		if stored, err = w.queue.add(p[s.start-off:s.end-off], s.start); err != nil {
+			return false, err
+		}
+	}
+	if !stored {
+		w.c.stats.skippedBytes.Add(w.noteSeen(s))
+	}
+	return stored, nil
+}
+
+// prepare checks the arguments of Store, and reserves space. It returns the number of new bytes,
+// and the smallest span that contains them.
+func (w *Fill) prepare(p []byte, off uint64) (s span, added uint64, err error) {
+	if len(p) == 0 {
+		return s, 0, nil
+	}
+	if size := w.e.key.SizeBytes; off > size || uint64(len(p)) > size-off {
+		return s, 0, cfs.Errorf(fillOp, cfs.Invalid, "%d bytes at offset %d exceed the size of %d", len(p), off, size)
+	}
+	for gap := range w.have.gaps(span{off, off + uint64(len(p))}) {
+		if added == 0 {
+			s.start = gap.start
+		}
+		s.end, added = gap.end, added+gap.end-gap.start
+	}
+	if added == 0 {
+		return s, 0, nil
+	}
+	if !w.seen.accepts(s) {
+		return s, 0, cfs.Errorf(fillOp, cfs.Overloaded, "more than %d separate ranges", maxRanges)
+	}
+	return s, added, w.c.reserve(w.e, roundUp(w.progress.StoredBytes+added))
+}
+
+// noteSeen records that the bytes of s have arrived, and returns how many are new. They count as
+// skipped until noteStored.
+func (w *Fill) noteSeen(s span) (added uint64) {
+	for gap := range w.seen.gaps(s) {
+		added += gap.end - gap.start
+	}
+	run := w.seen.add(s)
+	w.progress.SkippedBytes += added
+	w.progress.LongestRunBytes = max(w.progress.LongestRunBytes, run.end-run.start)
+	return added
+}
+
+// noteStored records that p is written or queued.
+func (w *Fill) noteStored(p []byte, off uint64) {
+	s := span{off, off + uint64(len(p))}
+	w.noteSeen(s)
+	for gap := range w.have.gaps(s) {
+		w.e.label.sum.add(p[gap.start-off:gap.end-off], w.e.key.SizeBytes-gap.end)
+		added := gap.end - gap.start
+		w.progress.StoredBytes += added
+		w.progress.MissingBytes -= added
+		w.progress.SkippedBytes -= added
+	}
+	w.have.add(s)
+}
+
+// writeAt writes to the partial file. A write that has stalled may read data after the caller has
 // reused it, but such a file is never committed.
-func (w *Fill) writeAt(p []byte, off uint64) error {
-	return w.c.evicting(int64(w.progress.MissingBytes), w.e.bytes, func() error {
-		return w.c.disk.do(callTimeout, func() error {
-			_, err := w.f.WriteAt(p, int64(off))
-			return err
-		})
+func (w *Fill) writeAt(data [][]byte, off uint64, aligned bool) error {
+	w.c.mu.Lock()
+	reserved := w.e.bytes
+	w.c.mu.Unlock()
+	size := int64(totalBytes(data))
+	needed := max(size, int64(w.e.key.SizeBytes)-w.writtenBytes)
+	w.writtenBytes += size
+	return w.c.evicting(needed, reserved, func() error {
+		return w.c.disk.do(deviceTimeout, func() error { return w.f.writeBuffers(data, off, aligned) })
 	})
 }
 
 // SetFingerprint records a non-zero value that changes whenever the file's content does. It lets
 // the copy outlive its generation: see [Cache.Revalidate].
 func (w *Fill) SetFingerprint(fingerprint uint64) { w.e.label.fingerprint = fingerprint }
-
-// startWriteback submits the dirty pages to the disk. It ignores errors, because Sync reports them.
-func (w *Fill) startWriteback() {
-	defer w.writingBack.Store(false)
-	if conn, err := w.f.SyscallConn(); err == nil {
-		_ = conn.Control(func(fd uintptr) { _ = unix.SyncFileRange(int(fd), 0, 0, unix.SYNC_FILE_RANGE_WRITE) })
-	}
-}
 
 // Progress returns how much of the file is stored.
 func (w *Fill) Progress() Progress { return w.progress }
@@ -216,6 +263,9 @@ func (w *Fill) FirstGap() (off, length uint64) {
 func (w *Fill) Sync() error {
 	if w.progress.MissingBytes > 0 {
 		return cfs.Errorf(fillOp, cfs.Invalid, "incomplete: got %d of %d bytes", w.progress.StoredBytes, w.e.key.SizeBytes)
+	}
+	if err := w.queue.flush(); err != nil {
+		return err
 	}
 	// Waiting in steps distinguishes a slow disk from a stalled one.
 	fd := int(w.f.Fd())
@@ -235,8 +285,11 @@ func (w *Fill) Sync() error {
 	return nil
 }
 
-// Commit makes the file one of the cache. It does not wait for the disk.
+// Commit makes the file one of the cache. After Sync, it does not wait for the disk.
 func (w *Fill) Commit() error {
+	if err := w.queue.flush(); err != nil {
+		return errors.Join(err, w.Abort())
+	}
 	c, path := w.c, w.c.path(w.e)
 	err := c.disk.cleanup(w.f.Close)
 	if err == nil {
@@ -265,5 +318,6 @@ func (w *Fill) Commit() error {
 // Abort gives the file up.
 func (w *Fill) Abort() error {
 	defer w.c.release(w.e)
-	return w.c.disk.cleanup(func() error { return discard(w.f) })
+	w.queue.cancel()
+	return w.c.disk.cleanup(func() error { return discard(w.f.File) })
 }

@@ -19,6 +19,12 @@ func (r ranges) touching(s span) (from, to int) {
 	return from, to
 }
 
+// accepts reports whether adding s keeps the set within maxRanges.
+func (r ranges) accepts(s span) bool {
+	from, to := r.touching(s)
+	return from < to || len(r) < maxRanges
+}
+
 // gaps returns the parts of s that are not in the set.
 func (r ranges) gaps(s span) iter.Seq[span] {
 	return func(yield func(span) bool) {

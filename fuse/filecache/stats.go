@@ -8,7 +8,7 @@ import (
 
 // stats are the counters of a Cache.
 type stats struct {
-	filled, filledBytes, evicted, noSpace atomic.Uint64
+	filled, filledBytes, skippedBytes, evicted, noSpace atomic.Uint64
 }
 
 // Stats are figures of a Cache.
@@ -19,6 +19,10 @@ type Stats struct {
 	Filled, FilledBytes, Evicted uint64
 	// NoSpace is how often the local file system was full.
 	NoSpace uint64
+	// PendingBytes is the memory of the data that waits for the disk.
+	PendingBytes int64
+	// SkippedBytes is the data that [Fill.Offer] has skipped since Open.
+	SkippedBytes uint64
 }
 
 // Stats are the figures of now.
@@ -29,6 +33,7 @@ func (c *Cache) Stats() Stats {
 		Files: int64(len(c.files)), Bytes: c.bytes,
 		Filled: c.stats.filled.Load(), FilledBytes: c.stats.filledBytes.Load(),
 		Evicted: c.stats.evicted.Load(), NoSpace: c.stats.noSpace.Load(),
+		PendingBytes: c.buffers.usedBytes(), SkippedBytes: c.stats.skippedBytes.Load(),
 	}
 }
 
@@ -46,6 +51,7 @@ func (c *Cache) Register(reg prometheus.Registerer) {
 	gauge("bytes", "Bytes used by files in the cache directory.", func(s Stats) float64 { return float64(s.Bytes) })
 	counter("filled_total", "Files fetched into the cache directory.", func(s Stats) float64 { return float64(s.Filled) })
 	counter("filled_bytes_total", "Bytes fetched into the cache directory.", func(s Stats) float64 { return float64(s.FilledBytes) })
+	counter("skipped_bytes_total", "Bytes read but not stored because the cache's disk was too slow.", func(s Stats) float64 { return float64(s.SkippedBytes) })
 	counter("evicted_total", "Files evicted to free space.", func(s Stats) float64 { return float64(s.Evicted) })
 	counter("no_space_total", "Times that the local file system was full.", func(s Stats) float64 { return float64(s.NoSpace) })
 }

@@ -29,7 +29,7 @@ var importTable = []row{
 	{"gateway/s3", []string{"vfs", "perm", "client", "internal/optrace", "cfs"}, "a gateway translates its protocol into calls of vfs"},
 	{"sdk", []string{"vfs", "perm", "client", "identity", "pki", "internal/hostport", "cfs"}, "a path layer over vfs, which connects by itself"},
 	{"vfs", []string{"internal/top", "client", "perm", "internal/notify", "cfs"}, "a front end's checks, over the client alone"},
-	{"fuse/filecache", []string{"internal/cachectl", "internal/durable", "cfs"}, "whole files in a local directory, whoever brings and reads them"},
+	{"fuse/filecache", []string{"internal/cachectl", "internal/durable", "internal/notify", "cfs"}, "whole files in a local directory, whoever brings and reads them"},
 	{"fuse/internal/kernel", []string{"iopath", "internal/fusehost", "cfs"}, "the transports know the FUSE protocol and iopath's rings, and no client"},
 	{"fuse/internal/pageflush", nil, "it knows only the kernel"},
 	{"fuse/internal/handover", []string{"fuse/internal/kernel", "fuse/filecache", "client", "cfs"}, "what passes from one daemon to the next knows no handler"},

@@ -7,8 +7,10 @@
 //
 // # Fills and pins
 //
-// A fill copies the data of a file's READs into the cache. A later open for reading pins the inode:
-// it makes the copy the inode's backing file, if the cluster's attributes still match it.
+// A fill copies the data of a file's READs into the cache. The writes run in the background. Data
+// that finds their buffers full is skipped, and fetched again after the last close. A later open
+// for reading pins the inode: it makes the copy the inode's backing file, if the cluster's
+// attributes still match it.
 //
 //   - Readers keep the pinned version until the last close or unmap, whatever other mounts do.
 //     Only a pin that is open with O_RDWR follows their changes. Attributes are the cluster's.

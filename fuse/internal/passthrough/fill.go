@@ -19,7 +19,7 @@ const (
 	// maxBackgroundFills of them, which leaves the rest to "cfs cache warm".
 	maxFetches         = 8
 	maxBackgroundFills = 2
-	// maxFills limits the partial files. Each takes a descriptor and at most 16 KiB of memory.
+	// maxFills limits the partial files. Each takes a descriptor and at most 32 KiB of memory.
 	maxFills = 1024
 	// maxFillSyncs limits the threads that wait for the cache disk.
 	maxFillSyncs = 16
@@ -43,7 +43,7 @@ type fillState uint8
 const (
 	fillIdle    fillState = iota // nothing has been read, and there is no partial file
 	fillActive                   // READs are copied to the partial file
-	fillSyncing                  // all bytes are stored, and the file is being synced
+	fillSyncing                  // all bytes are stored or queued, and the file is being synced
 	fillDone                     // committed or aborted
 )
 
@@ -165,15 +165,17 @@ func (f *fill) publishLocked(state fillState) {
 	f.state, f.progress = state, f.file.Progress()
 }
 
-// store copies the result of a read into the partial file. A failure aborts the fill, and does not
+// store queues the result of a read for the partial file, without waiting for the disk. It returns
+// false if the disk lags and the data is still needed. A failure aborts the fill, and does not
 // affect the read.
-func (f *fill) store(data []byte, off uint64) {
+func (f *fill) store(data []byte, off uint64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.state != fillActive {
-		return
+		return true
 	}
-	switch err := f.file.Store(data, off); {
+	stored, err := f.file.Offer(data, off)
+	switch {
 	case err != nil:
 		f.endLocked(err)
 	case f.file.Progress().MissingBytes > 0:
@@ -184,6 +186,7 @@ func (f *fill) store(data []byte, off uint64) {
 		f.publishLocked(fillSyncing)
 		f.m.startTask(f.commit)
 	}
+	return stored || err != nil
 }
 
 // commit syncs the complete file, and adds it to the cache if it is still the current version.
@@ -275,7 +278,7 @@ func (f *fill) leave() {
 func (f *fill) worthCompletingLocked() bool {
 	read := f.progress
 	return f.state == fillActive && !f.explicit &&
-		(read.LongestRunBytes >= completeAfterBytes || read.StoredBytes >= read.MissingBytes)
+		(read.LongestRunBytes >= completeAfterBytes || read.StoredBytes+read.SkippedBytes >= read.MissingBytes-read.SkippedBytes)
 }
 
 // nearlyDoneLocked reports whether the fill will end soon once its handles are closed. The caller
@@ -284,7 +287,8 @@ func (f *fill) nearlyDoneLocked() bool {
 	return f.state == fillSyncing || f.worthCompletingLocked() && f.progress.MissingBytes <= awaitedGapBytes
 }
 
-// complete fetches the ranges that the readers skipped or found in the page cache.
+// complete fetches the ranges that the readers skipped or found in the page cache, and those that
+// arrived while the disk lagged.
 func (f *fill) complete() {
 	m := f.m
 	defer f.leave()
@@ -344,7 +348,11 @@ func (f *fill) fetch(ctx context.Context, src File) (more bool, err error) {
 	if n < len(data) {
 		f.abort(errFillChanged)
 	}
-	f.store(data[:n], off)
+	for stored := false; !stored; stored = f.store(data[:n], off) {
+		if err := f.m.cfg.Cache.AwaitBuffers(ctx); err != nil {
+			return false, err
+		}
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.state == fillActive, nil

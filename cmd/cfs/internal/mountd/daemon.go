@@ -17,6 +17,7 @@ import (
 	"github.com/claudefs/claudefs/fuse/filecache"
 	"github.com/claudefs/claudefs/identity"
 	"github.com/claudefs/claudefs/internal/scrape"
+	"github.com/claudefs/claudefs/internal/sysmem"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/wire"
 )
@@ -159,6 +160,7 @@ func (d *Daemon) openCache() (err error) {
 	}
 	d.files, err = filecache.Open(filecache.Config{
 		Dir: d.cfg.CacheDir, SizeBytes: int64(d.cfg.CacheSize), ClusterID: d.client.ClusterID(), Logger: d.log.With("part", "filecache"),
+		BufferBytes: sysmem.Total() / 16,
 	})
 	if err == nil {
 		d.files.Register(d.reg)
