@@ -59,6 +59,8 @@ func TestWorkloadsCountFileBytes(t *testing.T) {
 		check("write", 8<<20)(c.Write(ctx))
 		check("read", 12<<20)(c.Read(ctx))
 		check("random read", 16*BlockBytes)(c.RandomRead(ctx, 16, 0))
+		check("single read", BlockBytes)(c.RandomRead(ctx, 1, 0))
+		check("deep read", 200*BlockBytes)(c.RandomRead(ctx, 200, 0))
 		check("commit", BlockBytes)(c.Commit(ctx, 0))
 	}
 }
@@ -85,6 +87,32 @@ func TestCommitReachesAMajority(t *testing.T) {
 	})
 	if err != nil || !has[2] || !has[0] && !has[1] {
 		t.Errorf("nodes with the last commit: %v, %v; want the leader and a follower", has, err)
+	}
+}
+
+func TestBatchReturnsItsBlocksInOrder(t *testing.T) {
+	c := start(t, false)
+	_, err := c.run(t.Context(), c.addrs, 1, func(w *worker) error {
+		var batch []request
+		var want []byte
+		for i := range byte(maxBatchReads) {
+			r := request{opWrite, i % devicesPerNode, BlockBytes, int64(maxBatchReads-i) * BlockBytes}
+			block := bytes.Repeat([]byte{i}, BlockBytes)
+			copy(w.buf.payload(BlockBytes), block)
+			if err := w.call(r); err != nil {
+				return err
+			}
+			r.op = opRead
+			batch, want = append(batch, r), append(want, block...)
+		}
+		err := w.readBatch(batch)
+		if !bytes.Equal(w.buf.payload(uint32(len(want))), want) {
+			t.Error("the reply differs from the blocks written")
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }
 

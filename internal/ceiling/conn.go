@@ -29,12 +29,13 @@ const (
 
 type opcode byte
 
-// The reply to opRead is the data. The reply to any other request is one byte.
+// The reply to opRead and opReadBatch is the data. Any other reply is one byte.
 const (
 	opRead      opcode = iota
 	opWrite            // write without a flush
 	opWriteSync        // write, then flush the device
 	opCommit           // opWriteSync on this node and on at least one follower
+	opReadBatch        // the payload has the header of an opRead for each block
 	opCount
 )
 

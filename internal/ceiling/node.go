@@ -126,6 +126,8 @@ func (n *node) serve(ctx context.Context, conn net.Conn) error {
 	ctx, cancel := context.WithCancel(ctx) // closes the connections to the followers
 	defer cancel()
 	followers := replicator{addrs: n.Followers, tls: n.tls}
+	var batches batchReader
+	defer batches.close()
 	for {
 		if _, err := io.ReadFull(conn, buf.header()); err != nil {
 			return err
@@ -137,7 +139,9 @@ func (n *node) serve(ctx context.Context, conn net.Conn) error {
 		reply := buf.payload(r.length)
 		if r.op == opRead {
 			_, err = n.devices[r.device].ReadAt(reply, r.offset)
-		} else if _, err = io.ReadFull(conn, reply); err == nil {
+		} else if _, err = io.ReadFull(conn, reply); err == nil && r.op == opReadBatch {
+			reply, err = batches.read(n, buf, r.length)
+		} else if err == nil {
 			reply, err = buf.header()[:1], n.write(ctx, r, buf, &followers)
 		}
 		if err == nil {

@@ -31,9 +31,24 @@ func (c *Cluster) Write(ctx context.Context) (Result, error) {
 // Read reads all devices in 1 MiB shards.
 func (c *Cluster) Read(ctx context.Context) (Result, error) { return c.transfer(ctx, opRead) }
 
-// RandomRead reads random blocks for the given time, with depth requests in flight.
+// RandomRead reads random blocks for the given time, with depth blocks in flight. If that is more
+// than one for each node, each node gets its share in one request.
 func (c *Cluster) RandomRead(ctx context.Context, depth int, length time.Duration) (Result, error) {
-	return c.run(ctx, c.addrs, depth, c.randomBlocks(opRead, length))
+	if depth <= nodeCount {
+		return c.run(ctx, c.addrs, depth, c.randomBlocks(opRead, length))
+	}
+	workers := max(nodeCount, (depth+maxBatchReads-1)/maxBatchReads)
+	return c.run(ctx, c.addrs, workers, func(w *worker) error {
+		batch := make([]request, (depth+w.index)/workers)
+		for start := time.Now(); ; {
+			for i := range batch {
+				batch[i] = c.randomBlock(opRead)
+			}
+			if err := w.readBatch(batch); err != nil || time.Since(start) >= length {
+				return err
+			}
+		}
+	})
 }
 
 // Commit writes random blocks for the given time, one after the other. Each is acknowledged when
@@ -61,13 +76,15 @@ func (c *Cluster) transfer(ctx context.Context, op opcode) (Result, error) {
 func (c *Cluster) randomBlocks(op opcode, length time.Duration) func(*worker) error {
 	return func(w *worker) error {
 		for start := time.Now(); ; {
-			offset := rand.Int64N(c.deviceBytes/BlockBytes) * BlockBytes
-			err := w.call(request{op, byte(rand.IntN(devicesPerNode)), BlockBytes, offset})
-			if err != nil || time.Since(start) >= length {
+			if err := w.call(c.randomBlock(op)); err != nil || time.Since(start) >= length {
 				return err
 			}
 		}
 	}
+}
+
+func (c *Cluster) randomBlock(op opcode) request {
+	return request{op, byte(rand.IntN(devicesPerNode)), BlockBytes, rand.Int64N(c.deviceBytes/BlockBytes) * BlockBytes}
 }
 
 // run connects n workers to addrs in round-robin order, and times work on all of them in parallel.
@@ -136,5 +153,22 @@ func (w *worker) call(r request) error {
 		w.sum = crc32.Update(w.sum, w.table, data)
 	}
 	w.bytes += int64(r.length)
+	return nil
+}
+
+// readBatch reads blocks with one request, and checksums them.
+func (w *worker) readBatch(batch []request) error {
+	data := w.buf.payload(uint32(len(batch)) * BlockBytes)
+	for i, r := range batch {
+		r.encode(data[i*headerBytes:])
+	}
+	if err := w.buf.send(w.conn, request{op: opReadBatch, length: uint32(len(batch)) * headerBytes}); err != nil {
+		return err
+	}
+	if _, err := io.ReadFull(w.conn, data); err != nil {
+		return err
+	}
+	w.sum = crc32.Update(w.sum, w.table, data)
+	w.bytes += int64(len(data))
 	return nil
 }
