@@ -60,6 +60,20 @@ func checkSelection(flag, noun string, selection, known []string) error {
 	return nil
 }
 
+func checkFileBytes(size units.Bytes) error {
+	if size < minFileBytes || size%largeBytes != 0 {
+		return cfs.Errorf("--file", cfs.Usage, "invalid size %s: want a whole number of MiB, at least %s", size, units.Bytes(minFileBytes))
+	}
+	return nil
+}
+
+func securityText(tls bool) string {
+	if tls {
+		return "with TLS"
+	}
+	return "without TLS"
+}
+
 func (c *CeilingConfig) valid(int64) error {
 	var shapes []string
 	for _, w := range ceilingWorkloads {
@@ -71,8 +85,8 @@ func (c *CeilingConfig) valid(int64) error {
 	if err := checkSelection("--engine", "engine", c.Engines, []string{engineCeiling, engineMount, engineSDK}); err != nil {
 		return err
 	}
-	if c.FileBytes < minFileBytes || c.FileBytes%largeBytes != 0 {
-		return cfs.Errorf("--file", cfs.Usage, "invalid size %s: want a whole number of MiB, at least %s", c.FileBytes, units.Bytes(minFileBytes))
+	if err := checkFileBytes(c.FileBytes); err != nil {
+		return err
 	}
 	if time.Duration(c.Runtime) < time.Millisecond {
 		return cfs.Errorf("--runtime", cfs.Usage, "must be at least 1ms")
@@ -100,11 +114,7 @@ func BenchCeiling(ctx context.Context, cfg CeilingConfig) (rep *Report, err erro
 	if err := b.open(ctx); err != nil {
 		return nil, err
 	}
-	security := "without TLS"
-	if cfg.TLS {
-		security = "with TLS"
-	}
-	rep = newReport("ceiling", fmt.Sprintf("a file of %s on %d nodes in %s, %s", cfg.FileBytes, fileNodes, cfg.Dir, security))
+	rep = newReport("ceiling", fmt.Sprintf("a file of %s on %d nodes in %s, %s", cfg.FileBytes, fileNodes, cfg.Dir, securityText(cfg.TLS)))
 	rep.note("core s/GB and CPU us/op are those of the client: the mount's daemon, or this process; server figures are sums over %d nodes", fileNodes)
 	return rep.runRounds(ctx, cfg.Rounds, b.turns(rep), cfg.Progress)
 }
@@ -192,8 +202,9 @@ func (b *ceilingBench) ceilingJob(ctx context.Context, w ceilingWorkload) (Value
 	if err := b.stopCluster(); err != nil {
 		return nil, err
 	}
-	return w.measure(os.Getpid(), b.ceiling.PIDs(), func() (ceiling.Result, error) {
-		return w.ceiling(ctx, b.ceiling, time.Duration(b.cfg.Runtime))
+	return measureUsage(os.Getpid(), b.ceiling.PIDs(), func() (outcome, error) {
+		result, err := w.ceiling(ctx, b.ceiling, time.Duration(b.cfg.Runtime))
+		return w.outcome(result), err
 	})
 }
 

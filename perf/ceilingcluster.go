@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -24,8 +23,8 @@ import (
 // prewriteMarginBytes limits the extra space that is prewritten for partly filled segments.
 const prewriteMarginBytes = 128 << 20
 
-// dataCluster is a cluster with default options. It lives for one round of BenchCeiling, so that
-// no round pays for the cleaning and restriping that an earlier one has caused.
+// dataCluster is a cluster with default options. In BenchCeiling it lives for one round, so that no
+// round pays for the cleaning and restriping that an earlier one has caused.
 type dataCluster struct {
 	voterSet
 	wire counterSource
@@ -37,7 +36,7 @@ type dataCluster struct {
 type jobClient struct {
 	pid     int
 	metrics string // address of its /metrics, or ""
-	run     func() (ceiling.Result, error)
+	run     func() (outcome, error)
 	close   func() error
 }
 
@@ -50,8 +49,12 @@ func (b *ceilingBench) prewriteBytes() int64 {
 	if selected(b.cfg.Shapes, ShapeWrite) && selected(b.cfg.Engines, engineMount) && selected(b.cfg.Engines, engineSDK) {
 		files = 2
 	}
+	return prewriteBytes(int64(b.cfg.FileBytes), files)
+}
+
+// prewriteBytes returns how much of each device some files of one size may take.
+func prewriteBytes(fileBytes, files int64) int64 {
 	// A device holds a quarter of each file. A sixteenth is added for headers and uneven placement.
-	fileBytes := int64(b.cfg.FileBytes)
 	return files*fileBytes*5/16 + min(prewriteMarginBytes, fileBytes/2)
 }
 
@@ -63,23 +66,26 @@ func (b *ceilingBench) sdkIdentityDir() string {
 	return filepath.Join(b.scratch, "identity")
 }
 
-func (b *ceilingBench) startCluster(ctx context.Context) error {
-	prewrite := b.prewriteBytes()
+// startDataCluster starts a cluster below dir, and prewrites the start of each device.
+func startDataCluster(ctx context.Context, program, dir string, tls bool, prewrite int64) (*dataCluster, error) {
 	c, err := benchutil.Launch(ctx, cluster.Spec{
-		Dir: filepath.Join(b.scratch, "cluster"), Binary: b.cfg.Cfs, TLS: b.cfg.TLS, Nodes: fileNodes, Devices: fileDevices,
+		Dir: filepath.Join(dir, "cluster"), Binary: program, TLS: tls, Nodes: fileNodes, Devices: fileDevices,
 		DeviceSizeBytes: max(cluster.DefaultDeviceSizeBytes, (2*prewrite/deviceUnit+1)*deviceUnit), PrewriteBytes: prewrite,
 		Detach: true, // each process is scheduled as a separate group, like a service
 	})
 	if err != nil {
+		return nil, err
+	}
+	d := &dataCluster{voterSet: voterSet{Cluster: c, tls: tls}}
+	d.wire = counterSource{addrs: c.MetricsAddrs(), terms: serverTerms(WireBytes), identityDir: d.identityDir(0)}
+	return d, nil
+}
+
+func (b *ceilingBench) startCluster(ctx context.Context) (err error) {
+	if b.cluster, err = startDataCluster(ctx, b.cfg.Cfs, b.scratch, b.cfg.TLS, b.prewriteBytes()); err != nil || !b.cfg.TLS {
 		return err
 	}
-	b.cluster = &dataCluster{voterSet: voterSet{Cluster: c, tls: b.cfg.TLS}}
-	terms := slices.DeleteFunc(slices.Clone(serverCounters), func(t counterTerm) bool { return t.metric != WireBytes })
-	b.cluster.wire = counterSource{addrs: c.MetricsAddrs(), terms: terms, identityDir: b.cluster.identityDir(0)}
-	if b.cfg.TLS {
-		return c.Enrol(ctx, cfs.RoleClient, b.sdkIdentityDir())
-	}
-	return nil
+	return b.cluster.Enrol(ctx, cfs.RoleClient, b.sdkIdentityDir())
 }
 
 // stopCluster removes the cluster, if there is one, and waits for the disk to free its files.
@@ -134,7 +140,7 @@ func (b *ceilingBench) clusterJob(ctx context.Context, row *Row, w ceilingWorklo
 	if err != nil {
 		return nil, err
 	}
-	v, doneBytes, err := b.measureClient(ctx, row, w, client)
+	v, doneBytes, err := b.measureClient(ctx, row, client)
 	if err = errors.Join(err, client.close()); err != nil || w.writes {
 		return v, err
 	}
@@ -152,17 +158,13 @@ func (b *ceilingBench) clusterJob(ctx context.Context, row *Row, w ceilingWorklo
 }
 
 // measureClient runs the client's workload, and adds the time of each layer to row.
-func (b *ceilingBench) measureClient(ctx context.Context, row *Row, w ceilingWorkload, client *jobClient) (v Values, doneBytes int64, err error) {
-	var servers []int
-	for node := range fileNodes {
-		servers = append(servers, b.cluster.PID(node+1))
-	}
+func (b *ceilingBench) measureClient(ctx context.Context, row *Row, client *jobClient) (v Values, doneBytes int64, err error) {
 	before := b.cluster.layersWith(ctx, client)
-	err = b.profile(row, append(servers, client.pid), func() (err error) {
-		v, err = w.measure(client.pid, servers, func() (ceiling.Result, error) {
-			result, err := client.run()
-			doneBytes = result.Bytes
-			return result, err
+	err = b.profile(row, append(b.cluster.serverPIDs(), client.pid), func() (err error) {
+		v, err = b.cluster.measure(ctx, client.pid, client.metrics, func() (outcome, error) {
+			done, err := client.run()
+			doneBytes = done.bytes
+			return done, err
 		})
 		return err
 	})
@@ -198,37 +200,41 @@ func (b *ceilingBench) connectMount(ctx context.Context, w ceilingWorkload, name
 		args = append(args, "--bs=4k", fmt.Sprintf("--runtime=%dms", time.Duration(b.cfg.Runtime).Milliseconds()),
 			fmt.Sprintf("--randseed=%d", b.cfg.Seed+b.jobs))
 	}
+	if w.threads > 0 {
+		part := int64(b.cfg.FileBytes) / int64(w.threads)
+		args = append(args, "--thread", "--group_reporting", fmt.Sprintf("--numjobs=%d", w.threads),
+			fmt.Sprintf("--size=%d", part), fmt.Sprintf("--offset_increment=%d", part))
+	}
 	return &jobClient{
 		pid: m.Process.PID, metrics: m.Metrics,
-		run:   func() (ceiling.Result, error) { return b.runFio(ctx, w, args) },
+		run:   func() (outcome, error) { return b.runFio(ctx, w, args) },
 		close: func() error { return m.Unmount(context.WithoutCancel(ctx)) },
 	}, nil
 }
 
-func (b *ceilingBench) runFio(ctx context.Context, w ceilingWorkload, args []string) (ceiling.Result, error) {
+func (b *ceilingBench) runFio(ctx context.Context, w ceilingWorkload, args []string) (outcome, error) {
 	var stderr strings.Builder
 	cmd := rawdisk.Command(ctx, b.fio, args...)
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if ctx.Err() != nil {
-		return ceiling.Result{}, cfs.E("run fio", cfs.Canceled, context.Cause(ctx))
+		return outcome{}, cfs.E("run fio", cfs.Canceled, context.Cause(ctx))
 	}
 	if err != nil {
-		return ceiling.Result{}, cfs.Errorf("run fio", cfs.IO, "%w: %s", err, strings.TrimSpace(stderr.String()))
+		return outcome{}, cfs.Errorf("run fio", cfs.IO, "%w: %s", err, strings.TrimSpace(stderr.String()))
 	}
-	direction, blockBytes := Read, int64(largeBytes)
+	direction := Read
 	if w.writes {
 		direction = Write
 	}
-	if w.small {
-		blockBytes = smallBytes
-	}
 	res, err := rawdisk.Parse(out, direction)
 	if err != nil {
-		return ceiling.Result{}, err
+		return outcome{}, err
 	}
 	seconds := float64(res.Ops) / res.OpsPerSecond
-	return ceiling.Result{Bytes: res.Ops * blockBytes, Elapsed: time.Duration(seconds * float64(time.Second))}, nil
+	done := w.outcome(ceiling.Result{Bytes: res.Ops * w.blockBytes(), Elapsed: time.Duration(seconds * float64(time.Second))})
+	done.appCPU = res.CPU
+	return done, nil
 }
 
 // connectSDK opens the file through a new SDK client in this process.
@@ -255,10 +261,10 @@ func (b *ceilingBench) connectSDK(ctx context.Context, w ceilingWorkload, name s
 	if load.file, err = open(ctx, name); err != nil {
 		return nil, errors.Join(err, disconnect())
 	}
-	run := func() (ceiling.Result, error) {
+	run := func() (outcome, error) {
 		start := time.Now()
 		err := w.sdk(load)
-		return ceiling.Result{Bytes: load.doneBytes.Load(), Elapsed: time.Since(start)}, err
+		return w.outcome(ceiling.Result{Bytes: load.doneBytes.Load(), Elapsed: time.Since(start)}), err
 	}
 	return &jobClient{pid: os.Getpid(), run: run, close: func() error { return errors.Join(load.file.Close(), disconnect()) }}, nil
 }

@@ -18,6 +18,7 @@ type ceilingWorkload struct {
 	ceilingOp string // labels the ceiling's row, which workloads may share
 	small     bool   // 4 KiB operations for a fixed time, instead of the whole file in 1 MiB blocks
 	writes    bool
+	threads   int // of fio, each with its own part of the file; 0 for one
 
 	ceiling func(context.Context, *ceiling.Cluster, time.Duration) (ceiling.Result, error)
 	fio     string               // arguments for the mount's job
@@ -37,6 +38,8 @@ var ceilingWorkloads = []ceilingWorkload{
 		name: "randread16", ceilingOp: "randread16", small: true,
 		ceiling: ceilingRandomRead(randDepth), fio: "--rw=randread --direct=1 --ioengine=libaio --iodepth=16", sdk: (*sdkLoad).readRandomly,
 	},
+	{name: "threads16", ceilingOp: "randread16", small: true, threads: randDepth, ceiling: ceilingRandomRead(randDepth), fio: "--rw=randread --direct=1"},
+	{name: "randread64", ceilingOp: "randread64", small: true, ceiling: ceilingRandomRead(64), fio: "--rw=randread --direct=1 --ioengine=libaio --iodepth=64"},
 	{name: ShapeSyncWrite, ceilingOp: ShapeSyncWrite, small: true, writes: true, ceiling: ceilingCommit, fio: "--rw=randwrite --fsync=1"},
 }
 
@@ -61,28 +64,17 @@ func ceilingRandomRead(depth int) func(context.Context, *ceiling.Cluster, time.D
 // creates reports whether the workload writes a new file. The others need an existing one.
 func (w ceilingWorkload) creates() bool { return w.writes && !w.small }
 
-// measure runs work, and returns its rate and the CPU time of the client and server processes.
-func (w ceilingWorkload) measure(client int, servers []int, work func() (ceiling.Result, error)) (Values, error) {
-	clientBefore, serversBefore, err := cpuTimes(client, servers)
-	if err != nil {
-		return nil, err
-	}
-	result, err := work()
-	if err != nil {
-		return nil, err
-	}
-	clientAfter, serversAfter, err := cpuTimes(client, servers)
-	if err != nil {
-		return nil, err
-	}
-	clientCPU, serverCPU := clientAfter-clientBefore, serversAfter-serversBefore
-	bytes, seconds := float64(result.Bytes), result.Elapsed.Seconds()
+// blockBytes returns the size of one operation.
+func (w ceilingWorkload) blockBytes() int64 {
 	if w.small {
-		ops := bytes / smallBytes
-		return Values{IOPS: ops / seconds, CPUPerOp: micros(clientCPU) / ops, ServerCPU: micros(serverCPU) / ops}, nil
+		return smallBytes
 	}
-	gb := bytes / 1e9
-	return Values{BytesPerSecond: bytes / seconds, CorePerGB: clientCPU.Seconds() / gb, ServerCorePerGB: serverCPU.Seconds() / gb}, nil
+	return largeBytes
+}
+
+// outcome converts a result of the workload.
+func (w ceilingWorkload) outcome(r ceiling.Result) outcome {
+	return outcome{ops: int(r.Bytes / w.blockBytes()), bytes: r.Bytes, perByte: !w.small, elapsed: r.Elapsed}
 }
 
 // cpuTimes returns the CPU time of the client, and the sum of the servers' CPU times.

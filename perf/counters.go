@@ -2,6 +2,7 @@ package perf
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/internal/scrape"
@@ -31,6 +32,11 @@ var serverCounters = []counterTerm{
 	{LogSyncs, "claudefs_raft_log_syncs_total", "", 1},
 	{DeviceFlushes, "claudefs_store_device_flushes_total", "", 1},
 	{ServerAllocs, "claudefs_process_allocations_total", "", 1},
+}
+
+// serverTerms returns the serverCounters of one metric.
+func serverTerms(m Metric) []counterTerm {
+	return slices.DeleteFunc(slices.Clone(serverCounters), func(t counterTerm) bool { return t.metric != m })
 }
 
 // counterSource reads the counters of a group of processes.

@@ -17,6 +17,7 @@
 //   - [BenchWire]: requests and payloads over one connection, beside bare TCP
 //   - [BenchFile]: files in a mounted cluster, beside fio on the disk below it
 //   - [BenchCeiling]: a mount and the SDK, compared with a cluster that does only unavoidable work
+//   - [BenchDataset]: epochs over small files, snapshot mounts, streams and the cache directory
 //   - [BenchFuse]: the kernel's requests to mounts, over each transport
 //   - [BenchOptrace]: what it costs to note where the time of operations goes
 //   - [BenchMeta]: the metadata service, three voters as processes, beside one log on the disk
@@ -67,7 +68,7 @@
 // and io.go, logrig.go and logbench.go, openbench.go, cleanbench.go, ecbench.go, wirebench.go, file.go (with
 // filecluster.go, query.go, fileshapes.go, overwrite.go), meta.go (with voters.go,
 // commits.go, metashapes.go, metabulk.go), fusebench.go, fio.go, peers.go (with peerfiles.go, peertree.go), then
-// ceiling.go (with ceilingloads.go, ceilingcluster.go),
+// ceiling.go (with ceilingloads.go, ceilingcluster.go, usage.go), dataset.go,
 // counts.go (with countloads.go, counters.go), layers.go, observe.go, targets.go, gate.go,
 // verdict.go, summary.go and htmlreport.go; trace.go and flame.go stand alone.
 package perf

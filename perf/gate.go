@@ -50,6 +50,7 @@ var benchTable = map[string]benchKind{
 	"meta":    {func() benchPlan { return &MetaConfig{} }, "", true, true},
 	"counts":  {func() benchPlan { return &countsConfig{} }, "", false, true},
 	"ceiling": {func() benchPlan { return &CeilingConfig{} }, "", true, true},
+	"dataset": {func() benchPlan { return &DatasetConfig{} }, "fuse", true, true},
 
 	"replication": {func() benchPlan { return &ReplicationConfig{} }, "replication", false, true},
 }

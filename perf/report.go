@@ -71,6 +71,9 @@ const (
 	ServerCorePerGB Metric = "server_core_s_per_gb" // CPU seconds of all servers per 10^9 bytes
 	WirePerByte     Metric = "wire_bytes_per_byte"  // wire bytes, both ways, per byte read
 
+	appCPU       Metric = "app_cpu_us_per_op" // of the program that uses a mount, microseconds
+	appCorePerGB Metric = "app_core_s_per_gb" // the same in seconds per 10^9 bytes
+
 	queries   Metric = "queries_per_op"    // metadata queries served
 	shardPuts Metric = "shard_puts_per_op" // summed over the servers
 	shardGets Metric = "shard_gets_per_op" // summed over the servers
@@ -98,6 +101,7 @@ var metricTable = []metricInfo{
 	{P999, "p99.9 us", "%.1f", 1, "p99.9-ns", 1e3, "lower", "us"},
 	{DeviceP99, "disk p99 us", "%.1f", 1, "device-p99-ns", 1e3, "lower", "us"},
 	{FuseP99, "FUSE p99 us", "%.1f", 1, "fuse-p99-ns", 1e3, "lower", "us"},
+	{appCPU, "app CPU us/op", "%.1f", 1, "app-cpu-ns/op", 1e3, "lower", "us"},
 	{CPUPerOp, "CPU us/op", "%.2f", 1, "cpu-ns/op", 1e3, "lower", "us"},
 	{AllocsPerOp, "allocs/op", "%.2f", 1, "allocs/op", 1, "lower", ""},
 	{PutsPerSync, "puts/sync", "%.2f", 1, "", 0, "", ""},
@@ -113,6 +117,7 @@ var metricTable = []metricInfo{
 	{Amplification, "write amplification", "%.3f", 1, "amplification", 1, "lower", ""},
 	{DeviceWritten, "with headers", "%.3f", 1, "device-amplification", 1, "lower", ""},
 	{RecordsPerHead, "records/write", "%.1f", 1, "records/write", 1, "", ""},
+	{appCorePerGB, "app core s/GB", "%.3f", 1, "app-core-ns/GB", 1e9, "lower", "s/GB"},
 	{CorePerGB, "core s/GB", "%.3f", 1, "core-ns/GB", 1e9, "lower", "s/GB"},
 	{ServerCorePerGB, "server core s/GB", "%.3f", 1, "server-core-ns/GB", 1e9, "lower", "s/GB"},
 	{Reads, "reads", "%.0f", 1, "reads", 1, "", ""},

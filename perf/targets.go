@@ -62,7 +62,7 @@ type Target struct {
 //	}
 //
 // The parameters are the fields of IOConfig, LogConfig, OpenConfig, CleanConfig, ECConfig,
-// WireConfig, FileConfig, FuseConfig, OptraceConfig, MetaConfig, CeilingConfig or
+// WireConfig, FileConfig, FuseConfig, OptraceConfig, MetaConfig, CeilingConfig, DatasetConfig or
 // ReplicationConfig. The bench "counts" takes "rounds" and, optionally, "transport" and "jobs".
 type TargetFile struct {
 	Path    string          `json:"-"` // of the file, for errors and reports

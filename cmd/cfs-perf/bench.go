@@ -50,7 +50,7 @@ func benchCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "bench", Short: "benchmark one component"}
 	cmd.AddCommand(benchIOCommand(), benchLogCommand(), benchOpenCommand(), benchCleanCommand(), benchECCommand(), benchWireCommand(), benchRaftCommand(), benchFuseCommand(),
 		benchFileCommand(), benchMetaCommand(), benchCeilingCommand(), benchNFSCommand(), benchS3Command(), benchReplicationCommand(),
-		benchIndexCommand(), benchSMBCommand())
+		benchIndexCommand(), benchSMBCommand(), benchDatasetCommand())
 	return cmd
 }
 

@@ -28,10 +28,12 @@ client. The mount requires root and fio. Select workloads with --shape:
   directread  the same with O_DIRECT
   randread1   cold random 4 KiB direct reads, queue depth 1
   randread16  the same at queue depth 16 (mount and SDK)
+  threads16   the same from 16 threads, each at depth 1
+  randread64  the same from one thread at queue depth 64
   syncwrite   random 4 KiB writes, each followed by fsync
 
-Reports the ratio to the ceiling, the CPU time of the client and of the servers, and the
-wire bytes per byte read.`,
+Reports the ratio to the ceiling, the CPU time of the application, the client and the
+servers, the requests per operation, and the wire bytes per byte read.`,
 		Example: `  cfs-perf bench ceiling --tls on
   cfs-perf bench ceiling --shape randread1 --engine mount --file 512MiB --rounds 1 --flames .`,
 		Args: cobra.NoArgs,

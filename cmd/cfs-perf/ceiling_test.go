@@ -26,7 +26,7 @@ func TestCeilingBench(t *testing.T) {
 		{"all workloads", []string{"--rounds", "1"}, []string{
 			"write ceiling", "write mount", "write sdk", "read ceiling", "read mount", "read sdk", "directread mount",
 			"randread1 ceiling", "randread1 mount", "randread16 ceiling", "randread16 mount", "randread16 sdk",
-			"syncwrite ceiling", "syncwrite mount",
+			"threads16 mount", "randread64 ceiling", "randread64 mount", "syncwrite ceiling", "syncwrite mount",
 		}},
 		{"one read with TLS", []string{"--rounds", "2", "--tls", "on", "--shape", "directread"}, []string{"read ceiling", "directread mount"}},
 	} {
@@ -60,6 +60,9 @@ func checkCeilingRow(t *testing.T, row *perf.Row) {
 	}
 	if engine != "ceiling" && op != "write" && op != "syncwrite" {
 		want = append(want, perf.WirePerByte)
+	}
+	if engine == "mount" {
+		want = append(want, perf.Requests, perf.FuseRequests)
 	}
 	for _, m := range want {
 		if !(row.Median[m] > 0) {

@@ -21,6 +21,7 @@ func TestGolden(t *testing.T) {
 			"bench log, bench meta, bench open, bench raft, bench wire": perf.Report{},
 
 			"bench ceiling":     perf.Report{},
+			"bench dataset":     perf.Report{},
 			"bench index":       perf.Report{},
 			"bench nfs":         perf.Report{},
 			"bench smb":         perf.Report{},

@@ -61,7 +61,7 @@ func TestUsage(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "data")
 	for _, c := range []struct{ args, want string }{
 		{"", "missing command: one of bench, completion, fio, flame, gate, peers, trace"},
-		{"bench", "missing command: one of ceiling, clean, ec, file, fuse, index, io, log, meta, nfs, open, raft, replication, s3, smb, wire"},
+		{"bench", "missing command: one of ceiling, clean, dataset, ec, file, fuse, index, io, log, meta, nfs, open, raft, replication, s3, smb, wire"},
 		{"bench io", `missing --device`},
 		{"bench io --device PATH --engine libaio", "--engine: unknown engine \"libaio\": want any of native"},
 		{"bench io --device PATH --bs 5", "--bs: invalid size 5"},
@@ -78,6 +78,8 @@ func TestUsage(t *testing.T) {
 		{"bench ceiling --engine nfs", "--engine: unknown engine \"nfs\""},
 		{"bench ceiling --file 1MiB", "--file: invalid size"},
 		{"bench ceiling --runtime 0s", "--runtime"},
+		{"bench dataset --shape trim", "--shape: unknown workload \"trim\": want any of images"},
+		{"bench dataset --files 0", "--files"},
 		{"bench clean --live 2", "--live"},
 		{"bench ec --working-set 1MiB", "--working-set"},
 		{"bench wire --depth 0", "--depth"},
