@@ -23,6 +23,9 @@ func (t *Target) checkHeadline() error {
 	if t.Headline != "" && !slices.Contains(keys, t.Headline) {
 		return fmt.Errorf("headline: %s: invalid value %q: want one of %s", t.Name, t.Headline, strings.Join(keys, ", "))
 	}
+	if t.Beside && t.Headline == "" {
+		return fmt.Errorf("beside: %s: requires a headline", t.Name)
+	}
 	return nil
 }
 
@@ -39,25 +42,36 @@ func (r *GateReport) Headlines() []string {
 	return lines
 }
 
-// outcome judges the target, which is met only if all its bounds were measured and met.
+// outcome judges the target, which is met only if all its bounds were measured and met. Bounds with
+// Beside only add their figures.
 func (d deploymentTarget) outcome(verdicts []Verdict) string {
-	var figures []string
+	var figures, beside []string
 	var missed, incomplete bool
 	for i := range verdicts {
 		switch v := &verdicts[i]; {
 		case v.Headline != d.key:
 		case v.Failed != "":
-			incomplete = true
+			incomplete = incomplete || !v.Beside
+		case v.Beside:
+			beside = append(beside, v.figure())
 		default:
 			missed = missed || !v.Met
-			figures = append(figures, strings.TrimSpace(v.Name+" "+v.quantity(v.Measured)+" "+v.unsteady()))
+			figures = append(figures, v.figure())
 		}
 	}
+	text := "met (" + strings.Join(figures, ", ") + ")"
 	switch {
 	case missed:
-		return "MISSED (" + strings.Join(figures, ", ") + ")"
+		text = "MISSED (" + strings.Join(figures, ", ") + ")"
 	case incomplete || figures == nil:
-		return "not measured"
+		text = "not measured"
 	}
-	return "met (" + strings.Join(figures, ", ") + ")"
+	if beside != nil {
+		text += "; other paths: " + strings.Join(beside, ", ")
+	}
+	return text
+}
+
+func (v *Verdict) figure() string {
+	return strings.TrimSpace(v.Name + " " + v.quantity(v.Measured) + " " + v.unsteady())
 }

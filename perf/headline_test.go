@@ -9,11 +9,16 @@ func TestHeadlines(t *testing.T) {
 	bound := Target{Name: "x", Headline: "throughput", Op: AtLeast, Value: 1, Unit: "GB/s"}
 	met, missed := Verdict{Target: bound, Measured: 2, Met: true}, Verdict{Target: bound, Measured: 0.5}
 	failed, unrelated := Verdict{Target: bound, Failed: "no fio"}, Verdict{}
+	beside := missed
+	beside.Name, beside.Beside = "cold", true
 	for want, verdicts := range map[string][]Verdict{
 		"met (x 2 GB/s)":                {met, unrelated},
 		"MISSED (x 0.5 GB/s, x 2 GB/s)": {missed, met},
 		"MISSED (x 0.5 GB/s)":           {missed, failed},
 		"not measured":                  {met, failed},
+
+		"met (x 2 GB/s); other paths: cold 0.5 GB/s": {beside, met},
+		"not measured; other paths: cold 0.5 GB/s":   {beside},
 	} {
 		r := GateReport{Verdicts: verdicts}
 		got := r.Headlines()

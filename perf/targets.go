@@ -49,6 +49,8 @@ type Target struct {
 	Batched bool `json:"batched,omitempty"`
 	// Headline names the deployment target that this bound measures: metadata, throughput or lag.
 	Headline string `json:"headline,omitempty"`
+	// Beside shows the figure with its Headline, but does not let it decide whether that is met.
+	Beside bool `json:"beside,omitempty"`
 }
 
 // TargetFile is one bench, with its parameters, and the targets on what it measures:
