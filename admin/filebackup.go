@@ -1,9 +1,12 @@
 package admin
 
 import (
+	"context"
+	"errors"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/backup"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -13,6 +16,7 @@ const (
 
 	stepNoFileBackup  = `Run "cfs backup create / REPOSITORY", and enable claudefs-backup.timer.`
 	stepOldFileBackup = `Check "journalctl -u claudefs-backup" on the machine that runs the backups.`
+	stepSkipped       = `Repeat "cfs backup create" with a higher --max-holes, or with --exclude. Its output gives the reason for each file.`
 )
 
 // FileBackup describes the last complete run of "cfs backup create".
@@ -39,5 +43,58 @@ func (h *Health) checkFileBackup(v *survey) {
 		h.warn(stepNoFileBackup, "file data has no backup")
 	} else if age := time.Since(time.Unix(0, b.LastNS)); age > maxFileBackupAge {
 		h.warn(stepOldFileBackup, "the last backup of file data is %d days old", int(age.Hours()/24))
+	}
+}
+
+// fileBackupRuns returns the results of the backups of file data.
+func (c *Client) fileBackupRuns(ctx context.Context, identity cfs.UUID) (backup.FileRuns, error) {
+	read := func() (backup.FileRuns, error) {
+		a, err := c.conn().Query(ctx, &cfs.Query{Kind: cfs.QueryGetXattr, Ino: cfs.RootIno, Name: backup.XattrFileRuns})
+		if errors.Is(err, cfs.NoAttr) {
+			return nil, nil
+		} else if err != nil {
+			return nil, err
+		}
+		return backup.DecodeFileRuns(a.Value), nil
+	}
+	runs, err := read()
+	if err != nil {
+		return nil, err
+	}
+	ended := map[cfs.SessionID]bool{}
+	err = runs.DetectInterrupted(identity, func(id cfs.SessionID) (bool, error) {
+		a, err := c.conn().Query(ctx, &cfs.Query{Kind: cfs.QuerySessions, Session: id - 1, Limit: 1})
+		if err == nil && (len(a.Sessions) == 0 || a.Sessions[0].ID != id) {
+			ended[id] = true
+		}
+		return true, err
+	})
+	if err != nil || len(ended) == 0 {
+		return runs, err
+	}
+	// A run may have recorded its result and closed its session since the first read.
+	if runs, err = read(); err != nil {
+		return nil, err
+	}
+	return runs, runs.DetectInterrupted(identity, func(id cfs.SessionID) (bool, error) { return !ended[id], nil })
+}
+
+// checkFileBackupRuns warns of failed backups and of skipped files.
+func (h *Health) checkFileBackupRuns(v *survey) {
+	if err := v.fileBackupsErr; err != nil && !errors.Is(err, cfs.Denied) {
+		h.warn(stepOldFileBackup, "the results of file backups are unknown: %v", err)
+	}
+	warn := func(step string, describe func() (text, summary string)) {
+		text, summary := describe()
+		h.warn(step, "%s", text)
+		h.Reasons[len(h.Reasons)-1].Summary = summary
+	}
+	for _, r := range v.fileBackups {
+		if r.Failure != "" {
+			warn(stepOldFileBackup, r.DescribeFailure)
+		}
+		if r.Skipped.Count > 0 {
+			warn(stepSkipped, r.DescribeBackup)
+		}
 	}
 }

@@ -111,6 +111,7 @@ func (v *survey) health() Health {
 	h.checkLabels(v)
 	h.checkDomains(v.State)
 	h.checkFileBackup(v)
+	h.limit("file backups", func() { h.checkFileBackupRuns(v) })
 	h.putCausesFirst()
 	return h
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin/internal/conn"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/backup"
 )
 
 // survey holds the responses from which a Status is computed.
@@ -18,6 +19,8 @@ type survey struct {
 	replicationErr error
 	fullVolumes    []cfs.Volume
 	volumesErr     error
+	fileBackups    backup.FileRuns
+	fileBackupsErr error
 }
 
 // survey collects the cluster's state, each server's report and the journal's consumers.
@@ -32,6 +35,7 @@ func (c *Client) survey(ctx context.Context) (*survey, error) {
 	}
 	if s.FromLeader {
 		v.consumers, v.consumersErr = c.Consumers(ctx)
+		v.fileBackups, v.fileBackupsErr = c.fileBackupRuns(ctx, s.Map.Identity)
 		if s.Map.Volumes.Quotas {
 			v.fullVolumes, v.volumesErr = fullVolumes(ctx, c.conn())
 		}

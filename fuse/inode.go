@@ -261,7 +261,7 @@ func (fs *fileSystem) ListXAttr(cancel <-chan struct{}, h *gofuse.InHeader, dest
 		if !perm.XattrVisible(cfs.Cred{UID: h.Uid}, name) {
 			continue // nor could this user read it: xattr(7)
 		}
-		if name != cfs.XattrFileBackup {
+		if !strings.HasPrefix(name, cfs.XattrFileBackup) {
 			list = append(append(list, name...), 0)
 		}
 	}

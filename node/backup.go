@@ -65,7 +65,7 @@ type backupScheduler struct {
 func newBackupScheduler(ctx context.Context, n *Node) (*backupScheduler, error) {
 	b := &backupScheduler{BackupSchedule: n.cfg.Backups, n: n, failures: prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "claudefs_backup_failures_total", Help: "Failed attempts of this server's backup schedule."})}
-	n.registry.MustRegister(b.failures, newFileBackupAge(n), backupAge{n, prometheus.NewDesc("claudefs_backup_age_seconds",
+	n.registry.MustRegister(b.failures, newFileBackupAge(n), newFileBackupResults(n), backupAge{n, prometheus.NewDesc("claudefs_backup_age_seconds",
 		"Age of the newest complete metadata backup, or +Inf if there is none. Only voters export it.", nil, nil)})
 	if b.Every == 0 {
 		b.Every = DefaultBackupEvery

@@ -195,5 +195,6 @@ func (o *observer) start(ctx context.Context, n *Node) {
 		o.watch(ctx, n.raft, &n.heardNS, &n.unreachable)
 	})
 	n.group.Go(func() { o.keepSaved(watching, path) })
+	n.group.Go(func() { o.watchFileBackups(ctx, n.raft) })
 	n.group.Go(func() { o.copyHistories(ctx, n.raft, n.pools[0]) })
 }

@@ -6,8 +6,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/backup"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/auth"
+	"github.com/claudefs/claudefs/raftmeta/internal/backups"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -65,6 +67,11 @@ func (n *Node) serveBackup(ctx context.Context, r *wire.Request) (wire.Response,
 
 // Backups returns the backup records that this replica has applied, oldest first.
 func (n *Node) Backups() ([]cfs.Backup, error) { return control.Read(n.raftLog, fsm.Backups) }
+
+// FileBackupRuns returns the results of "cfs backup create" that this replica has applied.
+func (n *Node) FileBackupRuns() (backup.FileRuns, error) {
+	return control.Read(n.raftLog, func(r fsm.Reader) (backup.FileRuns, error) { return backups.FileRuns(r, n.Map().Identity) })
+}
 
 // serveKeys answers wire.OpKeys.
 func (n *Node) serveKeys(ctx context.Context, r *wire.Request) (wire.Response, error) {

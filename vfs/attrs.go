@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math/bits"
 	"slices"
+	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/perm"
@@ -201,7 +202,9 @@ func (fs *FS) ListXattr(ctx context.Context, cred cfs.Cred, ino cfs.Ino) ([]stri
 	}
 	cred = fs.begin(cred)
 	names, err := fs.c.ListXattr(ctx, ino)
-	return slices.DeleteFunc(names, func(name string) bool { return !perm.XattrVisible(cred, name) || name == cfs.XattrFileBackup }), err
+	return slices.DeleteFunc(names, func(name string) bool {
+		return !perm.XattrVisible(cred, name) || strings.HasPrefix(name, cfs.XattrFileBackup)
+	}), err
 }
 
 // SetXattr sets an extended attribute. flags is 0, cfs.XattrCreate or cfs.XattrReplace.

@@ -144,6 +144,20 @@ groups:
         annotations:
           summary: There is no backup of file data from the last two days.
           description: Run "cfs backup create", and check claudefs-backup.timer.
+      - alert: ClaudeFSFileBackupFailed
+        expr: max by (job) (claudefs_file_backup_failed_directories) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The last backup of file data failed.
+          description: Run "cfs admin status" for the directory and the cause.
+      - alert: ClaudeFSFileBackupSkippedFiles
+        expr: max by (job) (claudefs_file_backup_skipped_files) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The last backup of file data left out files.
+          description: Run "cfs admin status" for their names.
       - alert: ClaudeFSCertificateExpiring
         expr: claudefs_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 15m

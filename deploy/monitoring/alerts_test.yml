@@ -251,6 +251,27 @@ tests:
               description: Run "cfs backup create", and check claudefs-backup.timer.
   - interval: 1m
     input_series:
+      - {series: 'claudefs_file_backup_failed_directories{job="cfs"}', values: 0x59 1x30}
+      - {series: 'claudefs_file_backup_skipped_files{job="cfs"}', values: 0x59 2x30}
+    alert_rule_test:
+      - {alertname: ClaudeFSFileBackupFailed, eval_time: 74m}
+      - {alertname: ClaudeFSFileBackupSkippedFiles, eval_time: 74m}
+      - alertname: ClaudeFSFileBackupFailed
+        eval_time: 75m
+        exp_alerts:
+          - exp_labels: {job: cfs, severity: warning}
+            exp_annotations:
+              summary: The last backup of file data failed.
+              description: Run "cfs admin status" for the directory and the cause.
+      - alertname: ClaudeFSFileBackupSkippedFiles
+        eval_time: 75m
+        exp_alerts:
+          - exp_labels: {job: cfs, severity: warning}
+            exp_annotations:
+              summary: The last backup of file data left out files.
+              description: Run "cfs admin status" for their names.
+  - interval: 1m
+    input_series:
       - {series: 'claudefs_certificate_expiry_timestamp_seconds{job="cfs",instance="a"}', values: 9000000x59 1000000x90}
     alert_rule_test:
       - {alertname: ClaudeFSCertificateExpiring, eval_time: 74m}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -150,7 +151,7 @@ func (s *session) details(ctx context.Context, n *inode) (d details, err error) 
 		return d, err
 	}
 	for _, name := range a.Names {
-		if name == cfs.XattrFileBackup {
+		if strings.HasPrefix(name, cfs.XattrFileBackup) {
 			continue
 		}
 		v, err := value(cfs.QueryGetXattr, name)

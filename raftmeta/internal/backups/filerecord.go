@@ -14,3 +14,16 @@ func lastFileBackup(r fsm.Reader) (backup.FileRecord, error) {
 	}
 	return backup.DecodeFileRecord(a.Value), nil
 }
+
+// FileRuns returns the results of the backups of file data. identity is that of this cluster.
+func FileRuns(r fsm.Reader, identity cfs.UUID) (backup.FileRuns, error) {
+	a, err := fsm.Read(r, &cfs.Query{Kind: cfs.QueryGetXattr, Ino: cfs.RootIno, Name: backup.XattrFileRuns})
+	if err != nil {
+		return nil, err
+	}
+	runs := backup.DecodeFileRuns(a.Value)
+	return runs, runs.DetectInterrupted(identity, func(id cfs.SessionID) (bool, error) {
+		name, err := fsm.SessionName(r, id)
+		return name != "", err
+	})
+}
