@@ -38,7 +38,9 @@ func needRestic(t *testing.T) {
 type backupResult struct {
 	ID        string
 	Complete  bool
+	Checked   bool
 	Files     int
+	Skipped   int `json:"skipped_files"`
 	Unchanged int `json:"unchanged_files"`
 }
 
@@ -78,8 +80,11 @@ func (b backupCLI) list(repo string) []backupResult {
 }
 
 // before returns a CLI that runs a shell command just before "restic backup".
-func (b backupCLI) before(command string) backupCLI {
-	script := fmt.Sprintf("#!/bin/sh\n[ $1 != backup ] || { %s; }\nexec %q \"$@\"\n", command, b.program)
+func (b backupCLI) before(command string) backupCLI { return b.on("backup", command) }
+
+// on is like before for any of restic's commands.
+func (b backupCLI) on(verb, command string) backupCLI {
+	script := fmt.Sprintf("#!/bin/sh\n[ $1 != %s ] || { %s; }\nexec %q \"$@\"\n", verb, command, b.program)
 	b.program = filepath.Join(b.t.TempDir(), "restic")
 	must(b.t, os.WriteFile(b.program, []byte(script), 0o700))
 	return b
@@ -137,12 +142,16 @@ func savedSettings(t *testing.T, c *cluster.Cluster) string {
 	return fmt.Sprintln(doc, harness.Admin(t, c, "snapshot", "schedule", "list"))
 }
 
-func fileBackupAge(t *testing.T, c *cluster.Cluster) float64 {
+func fileBackupMetric(t *testing.T, c *cluster.Cluster, name string) float64 {
 	leader, err := c.WaitLeader(t.Context())
 	must(t, err)
 	metrics, err := c.NodeMetrics(t.Context(), leader)
 	must(t, err)
-	return metrics["claudefs_file_backup_age_seconds"]
+	return metrics["claudefs_file_backup_"+name]
+}
+
+func fileBackupAge(t *testing.T, c *cluster.Cluster) float64 {
+	return fileBackupMetric(t, c, "age_seconds")
 }
 
 func TestFileBackupOutlivesTheCluster(t *testing.T) {
@@ -209,9 +218,9 @@ func TestFileBackupOutlivesTheCluster(t *testing.T) {
 
 func TestFileBackupFailures(t *testing.T) {
 	needRestic(t)
-	c, repo, tmp := harness.Start(t, oneServer), t.TempDir(), t.TempDir()
+	c, repo := harness.Start(t, oneServer), t.TempDir()
 	m, cli := harness.Mount(t, c, "mnt"), backupCLI{t, c, *resticFlag}
-	t.Setenv("TMPDIR", tmp)
+	killedDir := filepath.Join(t.TempDir(), "killed")
 	const dir = "/a, b"
 	harness.Admin(t, c, "volume", "create", dir, "--quota-inodes", "4321")
 	writeBackupTree(t, m.Point+dir)
@@ -222,11 +231,12 @@ func TestFileBackupFailures(t *testing.T) {
 	// Without its capabilities, root cannot read the files of others.
 	blind := cli.before(fmt.Sprintf(`exec setpriv --bounding-set=-dac_override,-dac_read_search %q "$@"`, *resticFlag))
 	blind.fails("marked as incomplete", "create", dir, repo)
+	harness.WantText(t, harness.Admin(t, c, "status"), `some files could not be read: "/a, b`)
 	if age := fileBackupAge(t, c); !math.IsInf(age, 1) {
 		t.Errorf("an incomplete backup has set the age to %v", age)
 	}
 	cli.before("kill $PPID; exec sleep 60").fails("exit status 1", "create", dir, repo)
-	cli.before("kill -9 $PPID; exit").fails("killed", "create", dir, repo)
+	cli.before("pwd >"+killedDir+"; kill -9 $PPID; exit").fails("killed", "create", dir, repo)
 	wantSnapshots := func(n int) {
 		t.Helper()
 		if list := harness.Admin(t, c, "snapshot", "list"); strings.Count(list, "cfs-backup-") != n {
@@ -242,8 +252,9 @@ func TestFileBackupFailures(t *testing.T) {
 	}
 	blind.fails("marked as incomplete", "create", dir, repo, "--keep-last", "1")
 	wantSnapshots(0)
-	if left, _ := filepath.Glob(tmp + "/cfs-backup-*"); len(left) > 0 {
-		t.Errorf("left behind: %q", left)
+	left := strings.TrimSpace(harness.Output(t, "cat", killedDir))
+	if _, err := os.Stat(left); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("%s is left behind: %v", left, err)
 	}
 
 	cli.ok(nil, "restore", repo, "latest", "--to", "/copy")

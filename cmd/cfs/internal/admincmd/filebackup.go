@@ -71,10 +71,9 @@ func (f *fileBackupFlags) resticConfig(cmd *cobra.Command, out cli.Output, locat
 // jobCommand returns a command that needs the cluster, and the repository in argument repoArg.
 func (f *fileBackupFlags) jobCommand(use, short string, repoArg int, run func(*adminRun, *filebackup.Job) error) (cmd *cobra.Command) {
 	cmd = f.command(use, short, 2, func(r *adminRun) error {
-		cfg := f.resticConfig(cmd, r.Output, r.args[repoArg])
-		repo, err := restic.Open(r.ctx, cfg)
-		if err != nil {
-			return err
+		location := os.Getenv("RESTIC_REPOSITORY")
+		if repoArg < len(r.args) {
+			location = r.args[repoArg]
 		}
 		if os.Geteuid() != 0 {
 			return cfs.Errorf("", cfs.Permission, "run the command as root: it needs access to every file and its owner")
@@ -85,7 +84,7 @@ func (f *fileBackupFlags) jobCommand(use, short string, repoArg int, run func(*a
 		go clientcmd.KeepIdentity(renewing, r.store, func() []string { return r.config.Servers }, log)
 		return run(r, &filebackup.Job{
 			Admin: r.Client, Client: client.Config{Servers: r.config.Servers, TLS: r.config.TLS, Logger: log},
-			ConnectTimeout: r.config.Timeout, Repository: repo, Progress: cfg.Progress, Warn: cfg.Warn,
+			ConnectTimeout: r.config.Timeout, Restic: f.resticConfig(cmd, r.Output, location),
 		})
 	})
 	return cmd
@@ -111,35 +110,55 @@ func (f *fileBackupFlags) repositoryCommand(name, short string, run func(context
 }
 
 func (f *fileBackupFlags) create() *cobra.Command {
-	var keep restic.Retention
-	cmd := f.jobCommand("create PATH REPOSITORY", "back up a snapshot of a directory", 1, func(r *adminRun, job *filebackup.Job) error {
+	var opt filebackup.CreateOptions
+	maxHoles := limit{isBytes: true}
+	cmd := f.jobCommand("create PATH [REPOSITORY]", "back up a snapshot of a directory", 1, func(r *adminRun, job *filebackup.Job) error {
 		dir, err := r.clusterPath(r.args[0])
 		if err != nil {
 			return err
 		}
-		if local := restic.LocalDir(r.args[1]); local != "" && r.isInCluster(local) {
+		if local := restic.LocalDir(job.Restic.Location); job.Restic.Location != "" && local != "" && r.isInCluster(local) {
 			return cfs.Errorf("", cfs.Invalid, "the repository %q is in a mount of this cluster, and would be lost with it", local)
 		}
-		b, err := job.Create(r.ctx, dir, keep)
+		opt.MaxHoleBytes = maxHoles.or(filebackup.DefaultMaxHoleBytes)
+		b, err := job.Create(r.ctx, dir, opt)
 		if err != nil {
 			return err
 		}
 		text := fmt.Sprintf("Created backup %.8s of %q: %s (%s), %d unchanged; %s uploaded.",
 			b.ID, b.Path, units.Count(b.Files, "file"), units.Format(b.Bytes), b.UnchangedFiles, units.Format(b.AddedBytes))
+		if b.SkippedFiles > 0 {
+			text += fmt.Sprintf(" Skipped %s.", units.Count(b.SkippedFiles, "file"))
+		}
 		if b.NewRepository {
 			text += " The repository is new: keep its password outside the cluster."
 		}
 		return r.PrintLine(b, text)
 	})
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if len(args) == 1 && os.Getenv("RESTIC_REPOSITORY") != "" {
+			return nil
+		}
+		return cobra.ExactArgs(2)(cmd, args)
+	}
 	cmd.Long = `Back up a snapshot of a directory, with its volumes, quotas and snapshot schedules. A missing
-repository is created. Only new and changed files are read.
+repository is created. Only new and changed files are read. The backup is complete once its totals
+match the snapshot's. REPOSITORY defaults to RESTIC_REPOSITORY.
 
-With any --keep flag, this cluster's other backups of PATH are removed afterwards.` + pathHelp + repositoryHelp
+An --exclude pattern that starts with a slash is a path in the cluster, and one that starts with
+./ is relative to PATH. Any other matches at every depth. *, ? and [...] match within a name, and **
+matches any number of directories.
+
+With any --keep flag, this cluster's other backups of PATH are removed afterwards, except the last
+one that holds a skipped file.` + pathHelp + repositoryHelp
 	fl := cmd.Flags()
-	fl.UintVar(&keep.Last, "keep-last", 0, "keep the newest `N` backups")
-	fl.UintVar(&keep.Daily, "keep-daily", 0, "keep the last backup of each of `N` days")
-	fl.UintVar(&keep.Weekly, "keep-weekly", 0, "keep the last backup of each of `N` weeks")
-	fl.UintVar(&keep.Monthly, "keep-monthly", 0, "keep the last backup of each of `N` months")
+	fl.StringArrayVar(&opt.Exclude, "exclude", nil, "leave out the files and directories that match `PATTERN`; can be repeated")
+	fl.Var(&maxHoles, "max-holes", `skip an owner's sparsest files until the rest have at most this many bytes of holes; 0 or "none" for no limit`+
+		fmt.Sprintf(" (default %dGiB)", filebackup.DefaultMaxHoleBytes>>30))
+	fl.UintVar(&opt.Keep.Last, "keep-last", 0, "keep the newest `N` backups")
+	fl.UintVar(&opt.Keep.Daily, "keep-daily", 0, "keep the last backup of each of `N` days")
+	fl.UintVar(&opt.Keep.Weekly, "keep-weekly", 0, "keep the last backup of each of `N` weeks")
+	fl.UintVar(&opt.Keep.Monthly, "keep-monthly", 0, "keep the last backup of each of `N` months")
 	return cmd
 }
 
@@ -183,13 +202,13 @@ directory and cluster.` + pathHelp + repositoryHelp
 
 func (f *fileBackupFlags) list() *cobra.Command {
 	return f.repositoryCommand("list", "list the backups of all clusters", func(_ context.Context, out cli.Output, _ *restic.Repository, list []filebackup.Backup) error {
-		titles := []string{"ID", "CREATED", "CLUSTER", "IDENTITY", "STATE", "FILES", "SIZE", "PATH"}
+		titles := []string{"ID", "CREATED", "CLUSTER", "IDENTITY", "STATE", "FILES", "SKIPPED", "SIZE", "PATH"}
 		return cli.PrintTable(out, "backups", list, titles, func(b filebackup.Backup) []any {
 			state := "complete"
 			if !b.Complete {
 				state = "incomplete"
 			}
-			return []any{fmt.Sprintf("%.8s", b.ID), b.Created.Format(time.RFC3339), b.Cluster, fmt.Sprintf("%.8s", b.Identity), state, b.Files, units.Format(b.Bytes), b.Path}
+			return []any{fmt.Sprintf("%.8s", b.ID), b.Created.Format(time.RFC3339), b.Cluster, fmt.Sprintf("%.8s", b.Identity), state, b.Files, b.SkippedFiles, units.Format(b.Bytes), b.Path}
 		})
 	})
 }

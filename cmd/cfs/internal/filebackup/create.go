@@ -1,14 +1,17 @@
 package filebackup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
@@ -20,91 +23,227 @@ import (
 // runName matches the snapshots of runs.
 var runName = regexp.MustCompile("^" + runPrefix + "[A-Z2-7]{26,}$")
 
+// CreateOptions modify Create.
+type CreateOptions struct {
+	Keep    Retention // the zero value keeps every backup
+	Exclude []string  // patterns; see parseExclusions
+	// MaxHoleBytes limits the holes in the files of each owner. 0 means no limit.
+	MaxHoleBytes uint64
+}
+
 // Created is the result of Create.
 type Created struct {
 	Backup
 	NewRepository bool `json:"new_repository"`
 }
 
-// Create backs up a snapshot of a directory, and creates the repository if there is none. If the
-// backup is complete, Create records it in the cluster and applies keep, unless that is zero.
-func (j *Job) Create(ctx context.Context, dir string, keep restic.Retention) (_ *Created, err error) {
-	settings, err := saveSettings(ctx, j.Admin, dir)
-	if err != nil {
-		return nil, err
-	}
-	if err := j.deleteAbandonedSnapshots(ctx); err != nil {
-		j.Warn(fmt.Sprint("cannot delete the snapshot of a killed backup: ", err))
-	}
-	var result Created
-	if _, err = List(ctx, j.Repository); errors.Is(err, restic.ErrNoRepository) {
-		result.NewRepository, err = true, j.Repository.Init(ctx)
-	}
-	if err != nil {
-		return nil, err
-	}
-	r, err := j.start(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, r.close(ctx)) }()
-	if err := os.WriteFile(filepath.Join(r.dir, settingsName), settings, 0o600); err != nil {
-		return nil, err
-	}
-	if result.Backup, err = j.upload(ctx, r, dir); err != nil {
-		return nil, err
-	}
-	if err := r.record(ctx, result.Backup); err != nil {
-		j.Warn(fmt.Sprint("the backup is complete, but the cluster's status will not show it: ", err))
-	}
-	if keep != (restic.Retention{}) {
-		if err := j.Repository.Forget(ctx, seriesTags(result.Identity, dir), keep); err != nil {
-			return nil, fmt.Errorf("backup %.8s is complete, but removing old backups failed: %w", result.ID, err)
-		}
-	}
-	return &result, nil
+// creation is one run of Create.
+type creation struct {
+	*run
+	job        *Job
+	opt        CreateOptions
+	path       string // of the directory in the cluster
+	exclusions exclusions
+	repo       *restic.Repository
+
+	result Created
+	// outcome is for the cluster's record. Each step first sets the Failure that its error means,
+	// because the error itself may contain a secret.
+	outcome backup.FileRun
 }
 
-// upload runs restic on a temporary snapshot of dir.
-func (j *Job) upload(ctx context.Context, r *run, dir string) (Backup, error) {
-	identity := r.client.ClusterIdentity()
+// Create backs up a snapshot of a directory, and creates the repository if there is none. If the
+// backup matches the snapshot, Create marks it as complete and applies the retention. It records
+// every outcome in the cluster.
+func (j *Job) Create(ctx context.Context, dir string, opt CreateOptions) (_ *Created, err error) {
+	c := &creation{job: j, opt: opt, path: dir}
+	if c.run, err = j.start(ctx); err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, c.close(ctx)) }()
+	record := recorder{c.client, j.Admin, dir}
+	_ = record.start(ctx) // If the cause lasts, the warning below reports it.
+	if err = c.create(ctx); err == nil {
+		c.outcome.Failure = ""
+	} else if ctx.Err() != nil {
+		c.outcome.Failure = "it was stopped"
+	}
+	if err := record.finish(ctx, c.outcome, c.result.Backup, c.exclusions); err != nil {
+		j.Restic.Warn(fmt.Sprint("the cluster's status will not show this backup: ", err))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &c.result, nil
+}
+
+func (c *creation) create(ctx context.Context) (err error) {
+	c.outcome.Failure = "an exclusion is invalid"
+	if c.exclusions, err = parseExclusions(c.opt.Exclude, c.path); err != nil {
+		return err
+	}
+	c.outcome.Failure = "cannot read the directory's settings"
+	settings, err := saveSettings(ctx, c.job.Admin, c.path)
+	if err != nil {
+		return err
+	}
+	if err := c.job.deleteAbandonedSnapshots(ctx); err != nil {
+		c.job.Restic.Warn(fmt.Sprint("cannot delete the snapshot of a killed backup: ", err))
+	}
+	c.outcome.Failure = "cannot open the repository"
+	if c.repo, err = restic.Open(ctx, c.job.Restic); err != nil {
+		return err
+	}
+	list, err := List(ctx, c.repo)
+	if errors.Is(err, restic.ErrNoRepository) {
+		c.result.NewRepository, err = true, c.repo.Init(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	uploaded, err := c.upload(ctx, settings, list)
+	if err != nil && uploaded.ID != "" {
+		return fmt.Errorf("backup %.8s is marked as incomplete: %w", uploaded.ID, err)
+	} else if err != nil {
+		return err
+	}
+	c.outcome.Failure = "cannot mark the backup as complete"
+	if c.result.Backup, err = c.markChecked(ctx, uploaded); err != nil {
+		return fmt.Errorf("backup %.8s matches its snapshot, but is still marked as incomplete: %w", uploaded.ID, err)
+	}
+	if c.opt.Keep == (Retention{}) {
+		return nil
+	}
+	c.outcome.Failure = "the backup is complete, but old ones could not be removed"
+	if err := c.opt.Keep.apply(ctx, c.repo, c.result.Backup, c.job.Restic.Warn); err != nil {
+		return fmt.Errorf("backup %.8s is complete, but removing old backups failed: %w", c.result.ID, err)
+	}
+	return nil
+}
+
+// upload runs restic on a temporary snapshot, and checks the result against that snapshot. The
+// backup has an ID if restic has saved one, even after an error.
+func (c *creation) upload(ctx context.Context, settings []byte, earlier []Backup) (Backup, error) {
+	c.outcome.Failure = "cannot take or list a snapshot"
+	identity := c.client.ClusterIdentity()
 	if identity == (cfs.UUID{}) {
 		return Backup{}, cfs.Errorf("", cfs.Busy, "the cluster is still forming")
 	}
 	defer func() { // A request that fails may still have taken the snapshot.
 		ctx, cancel := cleanupContext(ctx)
 		defer cancel()
-		if _, err := j.Admin.DeleteSnapshot(ctx, dir, r.name); err != nil && !errors.Is(err, cfs.NotFound) {
-			j.Warn(fmt.Sprintf("snapshot %s stays until the next backup: %v", r.name, err))
+		if _, err := c.job.Admin.DeleteSnapshot(ctx, c.path, c.name); err != nil && !errors.Is(err, cfs.NotFound) {
+			c.job.Restic.Warn(fmt.Sprintf("snapshot %s stays until the next backup: %v", c.name, err))
 		}
 	}()
-	snapshot, err := j.Admin.CreateSnapshot(ctx, dir, r.name)
+	snapshot, err := c.job.Admin.CreateSnapshot(ctx, c.path, c.name)
 	if err != nil {
 		return Backup{}, err
 	}
-	s := restic.Snapshot{Time: snapshot.Created, Host: r.client.ClusterID(), Tags: seriesTags(identity.String(), dir)}
+	inv, err := c.takeInventory(ctx, snapshot.Root)
+	if err != nil {
+		return Backup{}, err
+	}
+	c.outcome.Failure = "restic could not save the files"
+	src, want, err := c.prepare(inv, settings)
+	if err != nil {
+		return Backup{}, err
+	}
+	src.Host, src.Tags = c.client.ClusterID(), append(src.Tags, seriesTags(identity.String(), c.path)...)
+	src.Parent = parent(earlier, Backup{Identity: identity.String(), Path: c.path})
+	s := restic.Snapshot{Time: snapshot.Created, Host: src.Host, Tags: src.Tags}
 	// Each snapshot has its own inode numbers, so restic would read every file again. Its flag
 	// --ignore-inode also ignores the ctime, and would miss a change that keeps the size and mtime.
-	err = r.withMount(fuse.Options{Root: snapshot.Root, ReadOnly: true, LiveInodes: true}, func() (err error) {
-		s.Summary, err = j.Repository.Backup(ctx, restic.Source{Dir: r.dir, Names: []string{filesName, settingsName}, Host: s.Host, Tags: s.Tags})
+	err = c.withMount(fuse.Options{Root: snapshot.Root, ReadOnly: true, LiveInodes: true}, func() (err error) {
+		s.Summary, err = c.repo.Backup(ctx, src)
 		return err
 	})
 	s.ID = s.Summary.SnapshotID
-	if errors.Is(err, restic.ErrIncomplete) {
-		if tagErr := j.Repository.Tag(context.WithoutCancel(ctx), s.ID, incompleteTag); tagErr != nil {
-			return Backup{}, fmt.Errorf(`%w, and marking the backup failed: %w; run "restic tag --add %s %.8s"`, err, tagErr, incompleteTag, s.ID)
-		}
-		err = fmt.Errorf("the backup is marked as incomplete: %w", err)
+	switch got := (totals{s.Summary.Files, s.Summary.Dirs(), s.Summary.Bytes}); {
+	case errors.Is(err, errMountLost):
+		c.outcome.Failure, c.outcome.Unreadable = errMountLost.Error(), backup.FileList{}
+	case errors.Is(err, restic.ErrIncomplete), err == nil && c.outcome.Unreadable.Count > 0:
+		c.outcome.Failure, err = restic.ErrIncomplete.Error(), cmp.Or(err, restic.ErrIncomplete)
+	case err == nil && got != want:
+		c.outcome.Failure, err = "the backup does not match its snapshot", fmt.Errorf("it has %v, but its snapshot has %v", got, want)
 	}
 	return newBackup(s), err
 }
 
-// record stores the time of a backup for the cluster's status and metrics.
-func (r *run) record(ctx context.Context, b Backup) error {
-	ctx, cancel := cleanupContext(ctx)
-	defer cancel()
-	value := backup.FileRecord{CreatedNS: b.Created.UnixNano(), Path: b.Path}.Encode()
-	return r.client.SetXattr(ctx, cfs.Cred{}, cfs.RootIno, cfs.XattrFileBackup, value, 0)
+// takeInventory walks the snapshot, and reports what the backup will leave out.
+func (c *creation) takeInventory(ctx context.Context, root cfs.Ino) (*inventory, error) {
+	inv := &inventory{
+		dirs: c.client, exclusions: c.exclusions, holes: holeBudget{maxBytes: c.opt.MaxHoleBytes},
+		maxPathBytes: syscall.PathMax - len(filesName+"/\x00"), progress: c.job.Restic.Progress,
+	}
+	if err := inv.take(ctx, root); err != nil {
+		return nil, err
+	}
+	for _, x := range c.exclusions {
+		if !x.used && strings.Contains(x.text, "/") {
+			c.job.Restic.Warn(fmt.Sprintf("--exclude %q matches nothing below %q", x.text, c.path))
+		}
+	}
+	for _, f := range inv.skipped {
+		c.job.Restic.Warn(f.describe(c.path))
+		c.outcome.Skipped.Add(resolve(c.path, f.Path))
+	}
+	return inv, nil
+}
+
+// prepare writes the local files of a backup. It returns the totals that restic must report.
+func (c *creation) prepare(inv *inventory, settings []byte) (src restic.Source, want totals, err error) {
+	src = restic.Source{Dir: c.dir, Names: []string{filesName}, Tags: []string{incompleteTag}}
+	want = inv.totals
+	add := func(name string, content []byte) {
+		src.Names, want.files, want.bytes = append(src.Names, name), want.files+1, want.bytes+uint64(len(content))
+		err = errors.Join(err, os.WriteFile(filepath.Join(c.dir, name), content, 0o600))
+	}
+	add(settingsName, settings)
+	if len(c.exclusions)+len(inv.skipped) > 0 {
+		add(omittedName, newOmitted(c.opt.Exclude, inv.skipped).encode())
+		src.Tags = append(src.Tags, fmt.Sprint(omittedPrefix, len(inv.skipped)))
+	}
+	var patterns restic.PatternFile
+	top := filepath.Join(c.dir, filesName)
+	c.exclusions.addTo(&patterns, top)
+	for _, f := range inv.skipped {
+		patterns.AddPath(resolve(top, f.Path))
+	}
+	src.ExcludeFile, src.TotalBytes = filepath.Join(c.dir, patternsName), want.bytes
+	last := ""
+	src.Failed = func(name string) {
+		if name != last { // restic may report several errors for a file.
+			c.outcome.Unreadable.Add(path.Join(c.path, strings.TrimPrefix(strings.TrimPrefix(name, "/"), filesName)))
+		}
+		last = name
+	}
+	return src, want, errors.Join(err, os.WriteFile(src.ExcludeFile, patterns, 0o600))
+}
+
+// parent returns the ID of the backup that restic takes unchanged files from, or "". That is the
+// newest complete one of the series, unless a later one holds more.
+func parent(list []Backup, series Backup) string {
+	var best Backup
+	for _, b := range list {
+		if b.sameSeries(series) && (b.Complete || b.Bytes >= best.Bytes) {
+			best = b
+		}
+	}
+	return best.ID
+}
+
+// markChecked makes a backup complete, and returns it with its new ID.
+func (c *creation) markChecked(ctx context.Context, b Backup) (Backup, error) {
+	tagErr := c.repo.Retag(ctx, b.ID, incompleteTag, []string{checkedTag})
+	list, err := List(ctx, c.repo)
+	for _, marked := range list {
+		if marked.original == b.ID && marked.Checked {
+			marked.Created = b.Created
+			return marked, nil
+		}
+	}
+	return Backup{}, cmp.Or(tagErr, err, errors.New("restic did not change its tags"))
 }
 
 // deleteAbandonedSnapshots deletes the snapshots of runs that have no session. A run opens its

@@ -24,6 +24,12 @@ const (
 	// The top level of a backup.
 	filesName    = "files"
 	settingsName = "settings.json"
+	omittedName  = "omitted.json" // only if the backup has exclusions or skipped files
+	// patternsName is restic's list of patterns. It is not a part of the backup.
+	patternsName = "patterns"
+
+	// runtimeDir holds the directories of runs. Unlike /tmp, it is not cleaned by age.
+	runtimeDir = "/run"
 
 	// runPrefix starts the name of a run, which its session, snapshot and directory share.
 	runPrefix = "cfs-backup-"
@@ -38,8 +44,7 @@ type Job struct {
 	Admin          *admin.Client
 	Client         client.Config
 	ConnectTimeout time.Duration
-	Repository     *restic.Repository
-	Progress, Warn func(string)
+	Restic         restic.Config // Its callbacks also receive the job's own reports.
 }
 
 // run holds the session and the temporary directory of one backup or restore.
@@ -51,14 +56,14 @@ type run struct {
 
 func (j *Job) start(ctx context.Context) (*run, error) {
 	if err := removeDeadMounts(); err != nil {
-		j.Warn(fmt.Sprint("cannot remove the mount of a killed backup: ", err))
+		j.Restic.Warn(fmt.Sprint("cannot remove the mount of a killed backup: ", err))
 	}
 	r := &run{name: runPrefix + rand.Text(), log: j.Client.Logger}
 	var err error
-	if r.dir, err = filepath.Abs(filepath.Join(os.TempDir(), r.name)); err != nil {
-		return nil, err
+	if r.dir, err = makeRunDir(runtimeDir, r.name); err != nil { // A container may have no such place.
+		r.dir, err = makeRunDir(os.TempDir(), r.name)
 	}
-	if err := os.MkdirAll(filepath.Join(r.dir, filesName), 0o700); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	cfg := j.Client
@@ -69,6 +74,20 @@ func (j *Job) start(ctx context.Context) (*run, error) {
 		return nil, errors.Join(err, removeRunDir(r.dir))
 	}
 	return r, nil
+}
+
+// makeRunDir creates the directory of a run, and returns its path without symbolic links, as restic
+// sees it.
+func makeRunDir(parent, name string) (string, error) {
+	parent, err := filepath.Abs(parent)
+	if err == nil {
+		parent, err = filepath.EvalSymlinks(parent)
+	}
+	if err != nil {
+		return "", err
+	}
+	dir := filepath.Join(parent, name)
+	return dir, os.MkdirAll(filepath.Join(dir, filesName), 0o700)
 }
 
 func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -83,7 +102,7 @@ func (r *run) close(ctx context.Context) error {
 
 // removeRunDir is not recursive, because the cluster may still be mounted in the directory.
 func removeRunDir(dir string) error {
-	for _, name := range []string{settingsName, filesName, ""} {
+	for _, name := range []string{settingsName, omittedName, patternsName, filesName, ""} {
 		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
@@ -91,16 +110,25 @@ func removeRunDir(dir string) error {
 	return nil
 }
 
-// withMount calls f while a directory of the cluster is mounted at filesName.
+// errMountLost means that restic may have seen an empty local directory instead of the cluster.
+var errMountLost = errors.New("the temporary mount was removed while restic was running")
+
+// withMount calls f while a directory of the cluster is mounted at filesName. It returns
+// errMountLost if the mount did not last until f returned.
 func (r *run) withMount(opt fuse.Options, f func() error) error {
+	point := filepath.Join(r.dir, filesName)
 	server, err := fuse.Mount(fuse.Config{
-		Mountpoint: filepath.Join(r.dir, filesName), Source: mountSource, Client: r.client, Options: opt,
+		Mountpoint: point, Source: mountSource, Client: r.client, Options: opt,
 		Transport: fuse.TransportDev, Logger: r.log,
 	})
 	if err != nil {
 		return err
 	}
-	return errors.Join(f(), server.Unmount(), server.Close())
+	err = f()
+	if m, _, found, findErr := mountinfo.Containing(point); findErr != nil || !found || m.Point != point || m.Source != mountSource {
+		err = errors.Join(errMountLost, findErr, err)
+	}
+	return errors.Join(err, server.Unmount(), server.Close())
 }
 
 // removeDeadMounts removes the mounts and directories of killed runs on this machine.

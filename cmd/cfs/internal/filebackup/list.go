@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -17,9 +18,14 @@ import (
 // The tags of a backup. They are a stored format.
 const (
 	productTag     = "claudefs"
-	incompleteTag  = "incomplete"
 	identityPrefix = "identity="
 	pathPrefix     = "path="
+	// A backup starts with incompleteTag, which checkedTag replaces. Release 0.3.0 set neither on a
+	// complete backup.
+	incompleteTag = "incomplete"
+	checkedTag    = "checked"
+	// omittedPrefix marks a backup that has the file omittedName. The number of skipped files follows.
+	omittedPrefix = "skipped="
 )
 
 // Backup describes a backup.
@@ -29,13 +35,21 @@ type Backup struct {
 	Cluster  string    `json:"cluster_id"`
 	Identity string    `json:"cluster_identity"`
 	Path     string    `json:"path"`
-	Complete bool      `json:"complete"` // false if some files could not be read
+	Complete bool      `json:"complete"` // it can be "latest"
+	// Checked is set if the backup was compared with its snapshot, which release 0.3.0 did not do.
+	Checked      bool   `json:"checked"`
+	SkippedFiles uint64 `json:"skipped_files"` // left out without an exclusion
 
-	// The totals include the settings file.
+	// The totals include the files that describe the backup.
 	Files          uint64 `json:"files"`
 	UnchangedFiles uint64 `json:"unchanged_files"` // not read, because the previous backup has them
 	Bytes          uint64 `json:"bytes"`
 	AddedBytes     uint64 `json:"added_bytes"` // to the repository
+
+	started    time.Time // by the clock and in the zone of the machine that ran restic
+	original   string    // the ID before a change of tags, or empty
+	hasOmitted bool      // the backup has the file omittedName
+	otherTags  string    // that a user has added
 }
 
 func (b Backup) sameSeries(other Backup) bool {
@@ -67,25 +81,47 @@ func newBackup(s restic.Snapshot) Backup {
 		ID: s.ID, Created: s.Time.UTC().Truncate(time.Second), Cluster: s.Host, Complete: !slices.Contains(s.Tags, incompleteTag),
 		Files: s.Summary.Files, UnchangedFiles: s.Summary.Unchanged, Bytes: s.Summary.Bytes, AddedBytes: s.Summary.AddedBytes,
 	}
-	for _, tag := range s.Tags {
+	b.started, b.original = s.Time, s.Original
+	for _, tag := range slices.Sorted(slices.Values(s.Tags)) {
 		if text, ok := strings.CutPrefix(tag, identityPrefix); ok {
 			b.Identity = text
 		} else if text, ok := strings.CutPrefix(tag, pathPrefix); ok {
 			dir, _ := url.PathUnescape(text) // An invalid tag is shown as it is.
 			b.Path = cmp.Or(dir, text)
+		} else if count, err := strconv.ParseUint(strings.TrimPrefix(tag, omittedPrefix), 10, 64); err == nil && strings.HasPrefix(tag, omittedPrefix) {
+			b.SkippedFiles, b.hasOmitted = count, true
+		} else if tag == checkedTag {
+			b.Checked = b.Complete
+		} else if tag != productTag && tag != incompleteTag {
+			b.otherTags += tag + ","
 		}
 	}
 	return b
 }
 
-// List returns the backups in a repository, oldest first. It omits those of other programs.
+// List returns the backups in a repository, oldest first. It omits those of other programs, and the
+// unchecked twin that an append-only repository keeps of each checked backup.
 func List(ctx context.Context, repo *restic.Repository) ([]Backup, error) {
-	found, err := repo.Snapshots(ctx, productTag)
-	list := make([]Backup, len(found))
-	for i, s := range found {
-		list[i] = newBackup(s)
-	}
+	list, _, err := listWithTwins(ctx, repo)
 	return list, err
+}
+
+// listWithTwins is like List, and also returns the twins.
+func listWithTwins(ctx context.Context, repo *restic.Repository) (list, twins []Backup, err error) {
+	found, err := repo.Snapshots(ctx, productTag)
+	replaced := map[string]bool{}
+	for _, s := range found {
+		replaced[s.Original] = replaced[s.Original] || slices.Contains(s.Tags, checkedTag)
+	}
+	list = []Backup{}
+	for _, s := range found {
+		if b := newBackup(s); replaced[b.ID] && !b.Complete {
+			twins = append(twins, b)
+		} else {
+			list = append(list, b)
+		}
+	}
+	return list, twins, err
 }
 
 // find returns the backup whose ID starts with name, or the newest complete one for "latest". It

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/restic"
 	"github.com/claudefs/claudefs/fuse"
 )
 
@@ -31,7 +32,11 @@ type Restored struct {
 // an ID. The settings come last, because a volume may be over its quota or share hard links with
 // another.
 func (j *Job) Restore(ctx context.Context, name, dir string, opt RestoreOptions) (_ *Restored, err error) {
-	list, err := List(ctx, j.Repository)
+	repo, err := restic.Open(ctx, j.Restic)
+	if err != nil {
+		return nil, err
+	}
+	list, err := List(ctx, repo)
 	if err != nil {
 		return nil, err
 	}
@@ -40,7 +45,7 @@ func (j *Job) Restore(ctx context.Context, name, dir string, opt RestoreOptions)
 		return nil, err
 	}
 	if !result.Backup.Complete {
-		j.Warn("this backup is incomplete: it lacks the files that could not be read")
+		j.Restic.Warn("this backup is incomplete: it may lack files")
 	}
 	r, err := j.start(ctx)
 	if err != nil {
@@ -52,7 +57,7 @@ func (j *Job) Restore(ctx context.Context, name, dir string, opt RestoreOptions)
 		return nil, err
 	}
 	session := r.client.Session()
-	err = r.withMount(fuse.Options{Root: root}, func() error { return j.Repository.Restore(ctx, result.Backup.ID, r.dir, opt.NoLock) })
+	err = r.withMount(fuse.Options{Root: root}, func() error { return repo.Restore(ctx, result.Backup.ID, r.dir, opt.NoLock) })
 	if err == nil {
 		err = r.client.Flush(ctx)
 	}
@@ -102,5 +107,5 @@ func (j *Job) restoreSettings(ctx context.Context, r *run, result *Restored) err
 		return err
 	}
 	result.Volumes, result.Schedules = len(s.Volumes), len(s.Schedules)
-	return s.restore(ctx, j.Admin, result.Path, j.Progress)
+	return s.restore(ctx, j.Admin, result.Path, j.Restic.Progress)
 }

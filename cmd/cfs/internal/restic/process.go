@@ -25,6 +25,10 @@ const (
 	exitTimeout = 15 * time.Second
 	// lockTimeout is how long a command waits for another one's lock.
 	lockTimeout = time.Hour
+	// retagLockTimeout replaces it for Retag, which waits for all other backups and restores to end.
+	retagLockTimeout = 24 * time.Hour
+	// maxArgumentBytes is about the most that a list of arguments adds to a command line.
+	maxArgumentBytes = 64 << 10
 	// maxOpenAttempts limits restic's attempts to open a repository, which would last 15 minutes.
 	maxOpenAttempts = 5
 )
@@ -114,6 +118,9 @@ func (r *Repository) run(ctx context.Context, dir string, handle func([]byte), a
 				abort(fmt.Errorf("cannot open the repository: %s", cause))
 			}
 		}
+		if m.Type == "error" && r.failed != nil {
+			r.failed(m.Item)
+		}
 		if m.Type == "exit_error" {
 			fatal = strings.Join(strings.Fields(strings.TrimPrefix(m.Text, "Fatal: ")), " ")
 		} else if m.Text != "" && running.Err() == nil {
@@ -142,12 +149,17 @@ func (r *Repository) run(ctx context.Context, dir string, handle func([]byte), a
 // runLocking is run for a command that locks the repository. It removes the locks of dead
 // processes, and waits for the others.
 func (r *Repository) runLocking(ctx context.Context, dir string, handle func([]byte), args ...string) error {
+	return r.runWaiting(ctx, lockTimeout, dir, handle, args...)
+}
+
+// runWaiting is runLocking with a given limit on the wait.
+func (r *Repository) runWaiting(ctx context.Context, wait time.Duration, dir string, handle func([]byte), args ...string) error {
 	if err := r.run(ctx, dir, handle, args...); !errors.Is(err, errLocked) {
 		return err
 	}
-	r.cfg.Warn(fmt.Sprintf("the repository is locked: removing stale locks, and waiting up to %v for others", lockTimeout))
+	r.cfg.Warn(fmt.Sprintf("the repository is locked: removing stale locks, and waiting up to %v for others", wait))
 	if err := r.run(ctx, "", func([]byte) {}, "unlock"); err != nil {
 		return err
 	}
-	return r.run(ctx, dir, handle, append(args, "--retry-lock="+lockTimeout.String())...)
+	return r.run(ctx, dir, handle, append(args, "--retry-lock="+wait.String())...)
 }

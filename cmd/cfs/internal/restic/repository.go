@@ -18,8 +18,16 @@ import (
 	"github.com/claudefs/claudefs/internal/units"
 )
 
-// minMinor is the minor number of the oldest supported release, 0.18.
-const minMinor = 18
+const (
+	// minMinor is the minor number of the oldest supported release, 0.18.
+	minMinor = 18
+	// deviceFeature makes restic store st_dev only for hard links. That number differs between FUSE
+	// mounts, so restic would upload every directory again.
+	deviceFeature = "device-id-for-hardlinks"
+	// readConcurrency is the default number of files that a backup reads at once. restic's own, 2,
+	// suits a local disk.
+	readConcurrency = "8"
+)
 
 // Config configures a Repository. All fields are required.
 type Config struct {
@@ -34,6 +42,8 @@ type Config struct {
 type Repository struct {
 	cfg Config
 	env []string
+	// failed, if set, receives the items that the running command reports errors for.
+	failed func(item string)
 }
 
 // Open checks restic's version, and that it has a password. It does not access the repository.
@@ -62,7 +72,25 @@ func Open(ctx context.Context, cfg Config) (*Repository, error) {
 	case os.Getenv("RESTIC_PASSWORD")+os.Getenv("RESTIC_PASSWORD_FILE")+os.Getenv("RESTIC_PASSWORD_COMMAND") == "":
 		return nil, cfs.Errorf("", cfs.Usage, "no repository password: set RESTIC_PASSWORD, RESTIC_PASSWORD_FILE or RESTIC_PASSWORD_COMMAND")
 	}
-	return r, nil
+	return r, r.enableFeature(ctx, deviceFeature)
+}
+
+// enableFeature turns a feature on, unless the user has set it. restic refuses to run with a
+// feature that it no longer has.
+func (r *Repository) enableFeature(ctx context.Context, name string) error {
+	configured := os.Getenv("RESTIC_FEATURES")
+	if strings.Contains(configured, name) {
+		return nil
+	}
+	known := false
+	err := r.run(ctx, "", func(line []byte) {
+		fields := strings.Fields(string(line))
+		known = known || len(fields) > 1 && fields[0] == name && (fields[1] == "alpha" || fields[1] == "beta")
+	}, "features")
+	if known {
+		r.env = append(r.env, "RESTIC_FEATURES="+strings.TrimPrefix(configured+","+name, ","))
+	}
+	return err
 }
 
 // LocalDir returns the absolute path of a repository in a local directory, or "" for a remote one.
@@ -84,7 +112,8 @@ func absolute(path string) string {
 // another directory. RESTIC_HOST is cleared because it would hide snapshots.
 func environment(location string) []string {
 	env := append(os.Environ(), "RESTIC_REPOSITORY="+cmp.Or(LocalDir(location), location),
-		"RESTIC_REPOSITORY_FILE=", "RESTIC_HOST=", "RESTIC_PROGRESS_FPS=2")
+		"RESTIC_REPOSITORY_FILE=", "RESTIC_HOST=", "RESTIC_PROGRESS_FPS=2",
+		"RESTIC_READ_CONCURRENCY="+cmp.Or(os.Getenv("RESTIC_READ_CONCURRENCY"), readConcurrency))
 	for _, name := range []string{"RESTIC_PASSWORD_FILE", "RESTIC_CACHE_DIR", "RESTIC_CACERT", "AWS_SHARED_CREDENTIALS_FILE", "TMPDIR"} {
 		if path := os.Getenv(name); path != "" {
 			env = append(env, name+"="+absolute(path))
@@ -100,21 +129,28 @@ func (r *Repository) Init(ctx context.Context) error {
 
 // Snapshot describes one backup.
 type Snapshot struct {
-	ID      string    `json:"id"`
-	Time    time.Time `json:"time"`
-	Host    string    `json:"hostname"`
-	Tags    []string  `json:"tags"`
-	Summary Summary   `json:"summary"`
+	ID       string    `json:"id"`
+	Original string    `json:"original"` // its first ID, if its tags have changed
+	Time     time.Time `json:"time"`
+	Host     string    `json:"hostname"`
+	Tags     []string  `json:"tags"`
+	Summary  Summary   `json:"summary"`
 }
 
-// Summary holds the totals of a backup.
+// Summary holds the totals of a backup. Each name of a regular file counts as a file.
 type Summary struct {
-	SnapshotID string `json:"snapshot_id"` // set only by Backup
-	Files      uint64 `json:"total_files_processed"`
-	Unchanged  uint64 `json:"files_unmodified"`
-	Bytes      uint64 `json:"total_bytes_processed"`
-	AddedBytes uint64 `json:"data_added_packed"`
+	SnapshotID    string `json:"snapshot_id"` // set only by Backup
+	Files         uint64 `json:"total_files_processed"`
+	Unchanged     uint64 `json:"files_unmodified"`
+	Bytes         uint64 `json:"total_bytes_processed"`
+	AddedBytes    uint64 `json:"data_added_packed"`
+	NewDirs       uint64 `json:"dirs_new"`
+	ChangedDirs   uint64 `json:"dirs_changed"`
+	UnchangedDirs uint64 `json:"dirs_unmodified"`
 }
+
+// Dirs returns the number of directories.
+func (s Summary) Dirs() uint64 { return s.NewDirs + s.ChangedDirs + s.UnchangedDirs }
 
 // Snapshots returns the snapshots that have a tag, oldest first. It needs only read access.
 func (r *Repository) Snapshots(ctx context.Context, tag string) ([]Snapshot, error) {
@@ -132,23 +168,41 @@ func (r *Repository) Snapshots(ctx context.Context, tag string) ([]Snapshot, err
 	return list, err
 }
 
-// Source says what to back up. The last snapshot with the same host and tags is the parent: restic
-// skips a file whose size, mtime, ctime and inode number are the same there.
+// Source says what to back up.
 type Source struct {
 	Dir   string
 	Names []string // entries of Dir, which become the top level of the snapshot
 	Host  string
 	Tags  []string // without commas
+	// Parent is the ID of a snapshot, or empty. restic does not read a file whose size, mtime, ctime
+	// and inode number are the same there.
+	Parent      string
+	ExcludeFile string // the path of a PatternFile, or empty
+	TotalBytes  uint64 // for progress reports
+	// Failed, if set, receives the path of each file that restic could not save, relative to Dir.
+	Failed func(path string)
 }
 
 // Backup creates a snapshot. With ErrIncomplete, the snapshot exists and the summary is valid.
 func (r *Repository) Backup(ctx context.Context, src Source) (Summary, error) {
 	var summary Summary
-	args := []string{"backup", "--json", "--group-by=host,tags", "--host=" + src.Host, "--tag=" + strings.Join(src.Tags, ",")}
+	args := []string{"backup", "--json", "--no-scan", "--host=" + src.Host, "--tag=" + strings.Join(src.Tags, ",")}
+	if src.Parent != "" {
+		args = append(args, "--parent="+src.Parent)
+	} else {
+		args = append(args, "--force")
+	}
+	if src.ExcludeFile != "" {
+		args = append(args, "--exclude-file="+src.ExcludeFile)
+	}
+	if src.Failed != nil {
+		r.failed = func(item string) { src.Failed(strings.TrimPrefix(item, src.Dir+"/")) }
+		defer func() { r.failed = nil }()
+	}
 	err := r.runLocking(ctx, src.Dir, func(line []byte) {
 		switch m := parseMessage(line); m.Type {
 		case "status":
-			r.progress("backing up", m.BytesDone, m.TotalBytes)
+			r.progress("backing up", m.BytesDone, max(m.TotalBytes, src.TotalBytes))
 		case "summary":
 			summary = m.Summary
 		}
@@ -160,13 +214,55 @@ func (r *Repository) Backup(ctx context.Context, src Source) (Summary, error) {
 }
 
 func (r *Repository) progress(activity string, done, total uint64) {
-	total = max(total, done, 1) // The total grows while restic scans.
+	total = max(total, done, 1)
 	r.cfg.Progress(fmt.Sprintf("%s: %s, %s of %s", activity, units.Percent(done, total), units.Format(done), units.Format(total)))
 }
 
-// Tag adds a tag to a snapshot, which changes its ID.
-func (r *Repository) Tag(ctx context.Context, id, tag string) error {
-	return r.runLocking(ctx, "", func([]byte) {}, "tag", "--add="+tag, id)
+// Retag removes a tag from a snapshot and adds others. The result is a new snapshot, whose Original
+// is id. An append-only repository keeps both. restic reports success even if it changed nothing.
+func (r *Repository) Retag(ctx context.Context, id, remove string, add []string) error {
+	return r.runWaiting(ctx, retagLockTimeout, "", func([]byte) {}, "tag", "--remove="+remove, "--add="+strings.Join(add, ","), id)
+}
+
+// ReadFile returns a file of a snapshot. The file must be text of up to maxBytes, and loses its
+// blank lines and its indentation.
+func (r *Repository) ReadFile(ctx context.Context, id, path string, maxBytes int) ([]byte, error) {
+	var text []byte
+	err := r.run(ctx, "", func(line []byte) {
+		if len(text) <= maxBytes {
+			text = append(append(text, line...), '\n')
+		}
+	}, "dump", "--quiet", "--no-lock", id, path)
+	if err == nil && len(text) > maxBytes {
+		err = fmt.Errorf("%s of snapshot %.8s exceeds %d bytes", path, id, maxBytes)
+	}
+	return text, err
+}
+
+// HasFiles reports for each absolute path whether it is a regular file in a snapshot. It does not
+// distinguish the invalid bytes in names that are not UTF-8.
+func (r *Repository) HasFiles(ctx context.Context, id string, paths []string) ([]bool, error) {
+	found := map[string]bool{}
+	for rest := paths; len(rest) > 0; {
+		args := []string{"ls", "--json", "--no-lock", id}
+		for size := 0; len(rest) > 0 && size < maxArgumentBytes; rest = rest[1:] {
+			args, size = append(args, rest[0]), size+len(rest[0])
+		}
+		err := r.run(ctx, "", func(line []byte) {
+			var node struct{ Path, Type string }
+			if json.Unmarshal(line, &node) == nil && node.Type == "file" {
+				found[node.Path] = true
+			}
+		}, args...)
+		if err != nil {
+			return nil, err
+		}
+	}
+	has := make([]bool, len(paths))
+	for i, path := range paths {
+		has[i] = found[string([]rune(path))] // As in JSON, each invalid byte becomes U+FFFD.
+	}
+	return has, nil
 }
 
 // Restore writes a snapshot into a directory. With noLock it needs only read access, but fails if
@@ -179,16 +275,15 @@ func (r *Repository) Restore(ctx context.Context, id, dir string, noLock bool) e
 	}, "restore", "--json", "--sparse", fmt.Sprint("--no-lock=", noLock), "--target="+dir, id)
 }
 
-// Retention keeps the Last newest snapshots, and the newest of each of so many days, weeks and
-// months that have any.
-type Retention struct{ Last, Daily, Weekly, Monthly uint }
-
-// Forget applies a nonzero retention to the snapshots that have all the tags, and frees their data.
-// Snapshots with further tags are counted separately.
-func (r *Repository) Forget(ctx context.Context, tags []string, keep Retention) error {
-	return r.runLocking(ctx, "", r.textProgress("removing old backups"), "forget", "--prune", "--group-by=tags", "--tag="+strings.Join(tags, ","),
-		fmt.Sprint("--keep-last=", keep.Last), fmt.Sprint("--keep-daily=", keep.Daily),
-		fmt.Sprint("--keep-weekly=", keep.Weekly), fmt.Sprint("--keep-monthly=", keep.Monthly))
+// Forget removes snapshots, and frees their data.
+func (r *Repository) Forget(ctx context.Context, ids []string) error {
+	const idBytes = 64
+	for batch := range slices.Chunk(ids, maxArgumentBytes/idBytes) {
+		if err := r.runLocking(ctx, "", func([]byte) {}, append([]string{"forget"}, batch...)...); err != nil {
+			return err
+		}
+	}
+	return r.runLocking(ctx, "", r.textProgress("removing old backups"), "prune")
 }
 
 // Check verifies the repository's structure, and a random share of its data, from 1 to 100 percent.

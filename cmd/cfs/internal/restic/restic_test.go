@@ -13,7 +13,7 @@ import (
 // open returns a repository whose program is a shell script, and the lines that it reports.
 func open(t *testing.T, version, script string) (*Repository, *[]string, error) {
 	program := filepath.Join(t.TempDir(), "restic")
-	script = fmt.Sprintf("#!/bin/sh\n[ $1 != version ] || exec echo '%s'\n%s\n", version, script)
+	script = fmt.Sprintf("#!/bin/sh\n[ $1 != features ] || exec echo device-id-for-hardlinks alpha\n[ $1 != version ] || exec echo '%s'\n%s\n", version, script)
 	if err := os.WriteFile(program, []byte(script), 0o700); err != nil {
 		t.Fatal(err)
 	}
