@@ -14,8 +14,8 @@ import (
 const maxCompareBytes = 1 << 20
 
 // equal reports whether a live inode has the attributes and the content of an inode in a snapshot.
-// It ignores the entries and the times of a directory.
-func (s *session) equal(ctx context.Context, src, live *inode) (bool, error) {
+// It ignores the entries and the times of a directory. See Job.NoRead for noRead.
+func (s *session) equal(ctx context.Context, src, live *inode, noRead bool) (bool, error) {
 	switch {
 	case live.Ino == src.Ino.Live() && live.Gen <= src.Gen: // The latter is the snapshot's ID.
 		return true, nil
@@ -31,7 +31,7 @@ func (s *session) equal(ctx context.Context, src, live *inode) (bool, error) {
 		return same, err
 	}
 	for attempt := 1; ; attempt++ { // The restriper may free a stripe before it is read.
-		if same, err := s.equalData(ctx, src, live); !errors.Is(err, cfs.Stale) || attempt == maxAttempts {
+		if same, err := s.equalData(ctx, src, live, noRead); !errors.Is(err, cfs.Stale) || attempt == maxAttempts {
 			return same, err
 		}
 	}
@@ -39,7 +39,7 @@ func (s *session) equal(ctx context.Context, src, live *inode) (bool, error) {
 
 // equalData compares two files of one size. Stripes are immutable, so it reads only the ranges
 // whose extents differ.
-func (s *session) equalData(ctx context.Context, a, b *inode) (bool, error) {
+func (s *session) equalData(ctx context.Context, a, b *inode, noRead bool) (bool, error) {
 	first, second := extentReader{s: s, file: a}, extentReader{s: s, file: b}
 	for off := uint64(0); off < a.Size; {
 		x, xErr := first.at(ctx, off)
@@ -49,6 +49,9 @@ func (s *session) equalData(ctx context.Context, a, b *inode) (bool, error) {
 		}
 		end := min(x.End(), y.End())
 		if x, y = x.Slice(off, end), y.Slice(off, end); !x.SameBytes(&y) {
+			if noRead {
+				return false, nil
+			}
 			end = min(end, off+maxCompareBytes)
 			p, xErr := s.readExtent(ctx, x.Slice(off, end))
 			q, yErr := s.readExtent(ctx, y.Slice(off, end))

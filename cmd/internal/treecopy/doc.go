@@ -1,5 +1,5 @@
 // Package treecopy copies a file or a tree out of a snapshot by reference, for "cfs admin snapshot
-// restore".
+// restore". "cfs backup restore" uses it on a live directory.
 //
 //	job := treecopy.Job{Root: snapshot.Root, Dir: "/a", Sub: "docs"}
 //	result, err := treecopy.Run(ctx, client.Config{Servers: servers}, job)

@@ -18,7 +18,7 @@ const (
 
 // Job describes a copy. Without Overwrite and Delete it only adds missing names.
 type Job struct {
-	Root cfs.Ino // the snapshot's root
+	Root cfs.Ino // the snapshot's root, or a live directory
 	Dir  string  // the clean absolute path of the directory that has the snapshot
 	Sub  string  // the clean path of the source below Root, or "."
 	// To is the clean absolute path of the copy, or empty for the original place. If it is a directory
@@ -31,6 +31,17 @@ type Job struct {
 	// Delete removes names that the source does not have. With Overwrite, it also removes a directory
 	// that is in the way of a file.
 	Delete bool
+	// Parents holds paths in the copy to which Overwrite does not apply, although it does below them.
+	Parents map[string]bool
+	// NoRead treats a file as changed unless it shares all its data with the source. A file whose data
+	// is lost can then be replaced.
+	NoRead bool
+	// NoLinks gives each name of a file a copy of its own.
+	NoLinks bool
+	// Omit is a directory of the source that is not copied, or 0.
+	Omit cfs.Ino
+	// Visit, if set, is called on the caller's goroutine for each directory of the copy.
+	Visit func(Directory)
 	// DryRun changes nothing.
 	DryRun bool
 	// ConnectTimeout bounds the start of the session. The default is 10 s.
@@ -38,6 +49,17 @@ type Job struct {
 	// Progress, if set, is called on the caller's goroutine for each name, before it is changed. An
 	// error ends the job.
 	Progress func(action Action, path string, sofar *Result) error
+}
+
+// Directory describes a directory of the copy.
+type Directory struct {
+	Path     string
+	Source   cfs.Ino // the number that its source has outside snapshots
+	Existing cfs.Ino // its own number before the job, or 0
+	Restored bool    // it is new, or Overwrite applies to it
+	// WasVolume is set if its source is in another volume than the source's parent. It is never set
+	// for Job.Root.
+	WasVolume bool
 }
 
 // Action is what a job does with a name.
@@ -96,6 +118,17 @@ func Run(ctx context.Context, cfg client.Config, job Job) (Result, error) {
 	}
 	result, err := run(ctx, s, job)
 	return result, cmp.Or(err, s.close(ctx))
+}
+
+// Remove deletes the tree at a clean absolute path other than "/", if it exists.
+func Remove(ctx context.Context, cfg client.Config, path string) error {
+	connecting, cancel := context.WithTimeout(ctx, cleanupTimeout)
+	defer cancel()
+	s, err := openSession(connecting, cfg)
+	if err != nil {
+		return err
+	}
+	return cmp.Or(newPlanner(s, Job{}).removeTree(ctx, path), s.close(ctx))
 }
 
 // pathError adds a path to err, which may be nil.

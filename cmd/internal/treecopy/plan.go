@@ -34,6 +34,11 @@ type entry struct {
 	old    *inode // what it resolved to before the job, or nil
 	equal  bool   // old equals src
 	linkTo *entry // an earlier name of the same copy, or nil
+	// displaced is an inode of another type that has the name until the copy is published. Only one
+	// of old and displaced is set.
+	displaced *inode
+	standIn   bool // src only provides the attributes of a missing parent
+	wasVolume bool // see Directory
 	// ino is the inode that has the name in the end. It is 0 until the writer has published a new one.
 	ino cfs.Ino
 }
@@ -61,7 +66,7 @@ func (e *entry) mayInherit() bool {
 
 // needsStaging reports whether it takes more than one operation to create the copy.
 func (e *entry) needsStaging() bool {
-	return e.src.IsRegular() || !e.src.noXattrs || e.old != nil || e.mayInherit()
+	return e.src.IsRegular() || !e.src.noXattrs || e.old != nil || e.displaced != nil || e.mayInherit()
 }
 
 // stagingName returns the temporary name of a copy that is not a regular file. It is predictable,

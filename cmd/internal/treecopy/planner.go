@@ -28,8 +28,26 @@ type linkGroup struct {
 
 func (e *entry) linkGroup() linkGroup { return linkGroup{e.src.Ino, e.volume()} }
 
+func newPlanner(s *session, job Job) *planner {
+	return &planner{Job: job, s: s, w: &writer{s: s, batch: batch{s: s}}, copies: map[linkGroup]*entry{}, sources: map[cfs.Ino]cfs.Ino{}}
+}
+
+// overwrites reports whether the job may change what exists at an entry.
+func (p *planner) overwrites(e *entry) bool { return p.Overwrite && !p.Parents[e.path] }
+
+func (p *planner) visit(e *entry) {
+	if p.Visit == nil || e.standIn {
+		return
+	}
+	d := Directory{Path: e.path, Source: e.src.Ino.Live(), Restored: e.old == nil || p.overwrites(e), WasVolume: e.wasVolume}
+	if e.old != nil {
+		d.Existing = e.old.Ino
+	}
+	p.Visit(d)
+}
+
 func run(ctx context.Context, s *session, job Job) (Result, error) {
-	p := &planner{Job: job, s: s, w: &writer{s: s, batch: batch{s: s}}, copies: map[linkGroup]*entry{}, sources: map[cfs.Ino]cfs.Ino{}}
+	p := newPlanner(s, job)
 	top, err := resolve(ctx, s, job)
 	if err != nil {
 		return Result{}, err
@@ -85,6 +103,7 @@ func (p *planner) createParents(ctx context.Context, e *entry) error {
 	if err := p.createParents(ctx, e.parent); err != nil {
 		return err
 	}
+	p.visit(e.parent)
 	return p.create(ctx, e.parent)
 }
 
@@ -92,7 +111,7 @@ func (p *planner) createParents(ctx context.Context, e *entry) error {
 func (p *planner) restoreAll(ctx context.Context, entries []*entry) error {
 	err := inParallel(ctx, entries, func(ctx context.Context, e *entry) (err error) {
 		if e.old != nil {
-			e.equal, err = p.s.equal(ctx, e.src, e.old)
+			e.equal, err = p.s.equal(ctx, e.src, e.old, p.NoRead)
 		}
 		return pathError(e.path, err)
 	})
@@ -109,15 +128,19 @@ func (p *planner) restore(ctx context.Context, e *entry) error {
 	case e.old == nil:
 	case e.old.IsDir() && e.src.IsDir():
 		return p.restoreDir(ctx, e)
-	case e.equal && (p.adopt(e) || !p.Overwrite):
+	case e.equal && (p.adopt(e) || !p.overwrites(e)):
 		return p.record(ctx, Skip, e)
-	case !p.Overwrite || e.old.IsDir() && !p.Delete:
+	case !p.overwrites(e) || e.old.IsDir() && !p.Delete:
 		return p.record(ctx, Keep, e)
 	case e.old.IsDir() || e.src.IsDir():
-		if err := p.remove(ctx, e.parent.child(e.name(), nil, e.old)); err != nil {
+		old := e.parent.child(e.name(), nil, e.old)
+		if err := p.empty(ctx, old); err != nil {
 			return err
 		}
-		e.old = nil
+		if err := p.record(ctx, Delete, old); err != nil {
+			return err
+		}
+		e.old, e.displaced = nil, e.old
 	}
 	switch {
 	case e.src.IsDir():
@@ -174,6 +197,7 @@ func (p *planner) create(ctx context.Context, e *entry) error {
 }
 
 func (p *planner) restoreDir(ctx context.Context, e *entry) error {
+	p.visit(e)
 	prepare := p.reuseDir
 	if e.old == nil {
 		prepare = p.create
@@ -182,9 +206,16 @@ func (p *planner) restoreDir(ctx context.Context, e *entry) error {
 		return err
 	}
 	err := p.eachPage(ctx, e, e.src, e.old, func(page []*inode, live map[string]*inode) error {
-		children := make([]*entry, len(page))
-		for i, src := range page {
-			children[i] = e.child(src.name, src, live[src.name])
+		children := make([]*entry, 0, len(page))
+		for _, src := range page {
+			if p.NoLinks {
+				src.Nlink = 1
+			}
+			if src.Ino != p.Omit {
+				child := e.child(src.name, src, live[src.name])
+				child.wasVolume = src.Volume != e.src.Volume
+				children = append(children, child)
+			}
 		}
 		return p.restoreAll(ctx, children)
 	})
@@ -197,7 +228,7 @@ func (p *planner) restoreDir(ctx context.Context, e *entry) error {
 
 // reuseDir prepares an existing directory for the entries of its source.
 func (p *planner) reuseDir(ctx context.Context, e *entry) (err error) {
-	if e.ino = e.old.Ino; p.Overwrite && !e.equal {
+	if e.ino = e.old.Ino; p.overwrites(e) && !e.equal {
 		p.plan.resets = append(p.plan.resets, e)
 		err = p.record(ctx, Reset, e)
 	}
@@ -210,7 +241,7 @@ func (p *planner) reuseDir(ctx context.Context, e *entry) (err error) {
 // finishDir restores the times of a directory, after the planned changes of its entries.
 func (p *planner) finishDir(e *entry) {
 	repeated := len(p.plan.times) > 0 && p.plan.times[len(p.plan.times)-1] == e
-	if e.src != nil && (e.old == nil || p.Overwrite) && !repeated {
+	if e.src != nil && (e.old == nil || p.overwrites(e)) && !repeated {
 		p.plan.times = append(p.plan.times, e)
 	}
 }
@@ -231,16 +262,33 @@ func (p *planner) removeExtra(ctx context.Context, e *entry) error {
 
 // remove removes an entry that has no source, and everything below it.
 func (p *planner) remove(ctx context.Context, e *entry) error {
-	if e.old.HasSnapshots {
-		return cfs.Errorf("", cfs.NotEmpty, "cannot delete %q, which has snapshots: move it out of the tree first", e.path)
-	}
-	if e.ino = e.old.Ino; e.old.IsDir() {
-		if err := p.removeExtra(ctx, e); err != nil {
-			return err
-		}
+	if err := p.empty(ctx, e); err != nil {
+		return err
 	}
 	p.plan.removals = append(p.plan.removals, e)
 	return p.record(ctx, Delete, e)
+}
+
+// empty removes everything below an entry that has no source.
+func (p *planner) empty(ctx context.Context, e *entry) error {
+	if e.old.HasSnapshots {
+		return cfs.Errorf("", cfs.NotEmpty, "cannot delete %q, which has snapshots: move it out of the tree first", e.path)
+	}
+	if e.ino = e.old.Ino; !e.old.IsDir() {
+		return nil
+	}
+	return p.removeExtra(ctx, e)
+}
+
+func (p *planner) removeTree(ctx context.Context, path string) error {
+	top, err := p.s.destination(ctx, Job{Dir: path}, nil)
+	if err != nil || top.old == nil {
+		return err
+	}
+	if err := p.remove(ctx, top); err != nil {
+		return err
+	}
+	return p.flush(ctx)
 }
 
 // eachPage calls f with each page of dir, and with the entries that have the same names in other,

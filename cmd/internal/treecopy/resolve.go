@@ -32,12 +32,17 @@ func resolve(ctx context.Context, s *session, job Job) (*entry, error) {
 	for e := top; e.old == nil; e = e.parent {
 		var saved *inode
 		if rel, ok := strings.CutPrefix(e.path, strings.TrimSuffix(job.Dir, "/")+"/"); ok {
-			if saved, err = s.find(ctx, root, rel); err != nil {
+			parent, err := s.find(ctx, root, path.Dir(rel))
+			if err == nil {
+				saved, err = s.find(ctx, parent, path.Base(rel))
+			}
+			if err != nil {
 				return nil, pathError(e.path, err)
 			}
+			e.wasVolume = saved != nil && saved.Volume != parent.Volume
 		}
-		if e.src = srcDir; saved != nil && saved.IsDir() {
-			e.src = saved
+		if e.src, e.standIn = srcDir, true; saved != nil && saved.IsDir() {
+			e.src, e.standIn = saved, false
 		}
 		if dir := e.parent.old; e.name() == cfs.SnapshotsDirName && dir != nil && (saved == nil || dir.HasSnapshots) {
 			if _, err := s.query(ctx, cfs.Query{Kind: cfs.QueryLookup, Dir: dir.Ino, Name: e.name()}); !errors.Is(err, cfs.NotFound) {
@@ -45,7 +50,7 @@ func resolve(ctx context.Context, s *session, job Job) (*entry, error) {
 			}
 		}
 	}
-	top.src = src
+	top.src, top.standIn, top.wasVolume = src, false, src.Volume != srcDir.Volume
 	return top, nil
 }
 

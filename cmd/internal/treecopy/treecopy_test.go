@@ -312,3 +312,40 @@ func TestRealEntryNamedSnapshots(t *testing.T) {
 		}
 	})
 }
+
+func TestFailedChangeOfTypeKeepsTheName(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.mkdir("/p", "/p/dir")
+		f.write("/p/file", "old", 0)
+		f.snapshot("/p")
+		want := f.describe("/p")
+		f.unlink("/p/file")
+		check(f.c.Rmdir(f.ctx, cfs.Cred{}, f.stat("/p").Ino, "dir"))
+		f.mkdir("/p/file")
+		f.write("/p/dir", "new", 0)
+		before := f.describe("/p")
+		f.before = func(ops []cfs.Op) cfs.Kind {
+			if ops[0].Kind == cfs.OpCreate {
+				return cfs.NoSpace
+			}
+			return cfs.KindOK
+		}
+		if _, err := f.restore(Job{Overwrite: true, Delete: true}); cfs.KindOf(err) != cfs.NoSpace {
+			f.Errorf("got %v, want no space", err)
+		}
+		f.wantTree("/p", before)
+		f.before = nil
+		must(f.restore(Job{Overwrite: true, Delete: true}))
+		f.wantTree("/p", want)
+	})
+}
+
+func TestNoReadReplacesFilesWithOtherExtents(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.sample()
+		f.write("/p/large", strings.Repeat("large", 20_000), 0)
+		if r := must(f.restore(Job{Overwrite: true, NoRead: true})); r.Replaced != 2 || f.readBytes.Load() != 0 {
+			f.Errorf("replaced %d names and read %d bytes, want 2 and 0", r.Replaced, f.readBytes.Load())
+		}
+	})
+}

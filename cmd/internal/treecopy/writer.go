@@ -186,8 +186,8 @@ func (w *writer) writeOp(ctx context.Context, ino cfs.Ino, extents []cfs.Extent)
 // publish adds op, which gives ino the name of e. The same command removes the old file.
 func (w *writer) publish(ctx context.Context, e *entry, ino cfs.Ino, op cfs.Op) {
 	var ops []cfs.Op
-	if e.old != nil {
-		ops = append(ops, removeOp(e.parent.ino, e.name(), e.old))
+	if old := cmp.Or(e.old, e.displaced); old != nil {
+		ops = append(ops, removeOp(e.parent.ino, e.name(), old))
 	}
 	w.batch.add(ctx, step{e.path, append(ops, op), func(cfs.Ino) { e.ino = ino }})
 }
