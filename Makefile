@@ -314,7 +314,7 @@ backup-test: deps ## destroy a cluster and restore it from a bucket with the pro
 	    command -v micromamba >/dev/null || { echo "skipped: install micromamba, or set RESTIC to restic 0.18 or later"; exit 0; }; \
 	    micromamba create -q -y -p "$(CURDIR)/bin/restic" --override-channels -c conda-forge 'restic>=0.18'; \
 	  fi; \
-	  cd test/admin && CGO_ENABLED=0 $(TEST) -v -timeout 15m -run '^TestFileBackup' -args -backup.restic "$$restic"
+	  cd test/admin && CGO_ENABLED=0 $(TEST) -v -timeout 30m -run '^TestFileBackup' -args -backup.restic "$$restic"
 
 .PHONY: smbtorture
 smbtorture: ## run Samba's smbtorture on a mount with the module, and compare with a local directory (as root)

@@ -15,7 +15,6 @@ import (
 	"github.com/claudefs/claudefs/cmd/cfs/internal/filebackup"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/cmd/internal/clitest"
-	"github.com/claudefs/claudefs/cmd/internal/treecopy"
 	"github.com/claudefs/claudefs/mgmt"
 )
 
@@ -93,7 +92,7 @@ func TestGolden(t *testing.T) {
 			"admin scan": admincmd.ScanLine{},
 			"admin snapshot create, admin snapshot delete":               admin.Snapshot{},
 			"admin snapshot list":                                        object{"snapshots": []admin.Snapshot{}},
-			"admin snapshot restore":                                     treecopy.Result{},
+			"admin snapshot restore":                                     admincmd.RestoredSnapshot{},
 			"admin snapshot schedule, admin snapshot schedule list":      object{"schedules": []admin.Schedule{}},
 			"admin snapshot schedule remove":                             text,
 			"admin snapshot schedule set":                                admin.Schedule{},

@@ -245,11 +245,7 @@ func TestFileBackupFailures(t *testing.T) {
 	}
 	cli.ok(nil, "create", dir, repo)
 	wantSnapshots(1) // The killed command still has a session.
-	for line := range strings.Lines(harness.Admin(t, c, "sessions")) {
-		if strings.Contains(line, "cfs-backup-") {
-			harness.Admin(t, c, "session", "expire", strings.Fields(line)[0])
-		}
-	}
+	expireBackupSessions(t, c)
 	blind.fails("marked as incomplete", "create", dir, repo, "--keep-last", "1")
 	wantSnapshots(0)
 	left := strings.TrimSpace(harness.Output(t, "cat", killedDir))

@@ -64,11 +64,7 @@ func TestFileBackupIsIncompleteUntilChecked(t *testing.T) {
 		wantBackupMetrics(t, c, 1, 0)
 	}
 	cli.on("tag", "kill -9 $PPID; exit").fails("killed", "create", "/p", repo, "--keep-last", "1")
-	for line := range strings.Lines(harness.Admin(t, c, "sessions")) {
-		if strings.Contains(line, "cfs-backup-") {
-			harness.Admin(t, c, "session", "expire", strings.Fields(line)[0])
-		}
-	}
+	expireBackupSessions(t, c)
 	wantReported(t, c, "it was killed")
 	if got := cli.complete(repo); !good.Checked || !slices.Equal(got, []backupResult{good}) {
 		t.Fatalf("the complete backups are %v, want %v", got, good)

@@ -172,34 +172,6 @@ func (r *adminRun) isInCluster(local string) bool {
 	return !errors.Is(err, cfs.WrongCluster)
 }
 
-func (f *fileBackupFlags) restore() *cobra.Command {
-	var to string
-	var opt filebackup.RestoreOptions
-	cmd := f.jobCommand("restore REPOSITORY BACKUP --to PATH", "copy a backup into a cluster", 0, func(r *adminRun, job *filebackup.Job) error {
-		dir, err := r.clusterPath(to)
-		if err != nil {
-			return err
-		}
-		result, err := job.Restore(r.ctx, r.args[1], dir, opt)
-		if err != nil {
-			return err
-		}
-		b := result.Backup
-		return r.PrintLine(result, fmt.Sprintf("Restored backup %.8s from %s to %q: %s (%s), %s, %s.", b.ID, b.Created.Format(time.RFC3339), dir,
-			units.Count(b.Files, "file"), units.Format(b.Bytes), units.Count(result.Volumes, "volume"), units.Count(result.Schedules, "schedule")))
-	})
-	cmd.Long = `Copy a backup into a new or empty directory of any cluster, and set its volumes, quotas and
-snapshot schedules. BACKUP is an ID from "cfs backup list", or "latest" if all backups are of one
-directory and cluster.` + pathHelp + repositoryHelp
-	fl := cmd.Flags()
-	fl.StringVar(&to, "to", "", "the `PATH` that takes the place of the directory that was backed up")
-	fl.BoolVar(&opt.Overwrite, "overwrite", false, "restore into a directory that is not empty, and replace the files that differ")
-	fl.BoolVar(&opt.NoSettings, "no-settings", false, "restore only the files")
-	fl.BoolVar(&opt.NoLock, "no-lock", false, noLockHelp)
-	_ = cmd.MarkFlagRequired("to") // It fails only for an unknown flag.
-	return cmd
-}
-
 func (f *fileBackupFlags) list() *cobra.Command {
 	return f.repositoryCommand("list", "list the backups of all clusters", func(_ context.Context, out cli.Output, _ *restic.Repository, list []filebackup.Backup) error {
 		titles := []string{"ID", "CREATED", "CLUSTER", "IDENTITY", "STATE", "FILES", "SKIPPED", "SIZE", "PATH"}

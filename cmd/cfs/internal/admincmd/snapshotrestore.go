@@ -1,6 +1,7 @@
 package admincmd
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"path"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/dirsettings"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/cmd/internal/treecopy"
 	"github.com/claudefs/claudefs/internal/printable"
@@ -20,6 +22,7 @@ import (
 func (f *adminFlags) snapshotRestoreCommand() *cobra.Command {
 	var job treecopy.Job
 	var to string
+	var settings settingsFlags
 	const short = "copy a snapshot, or its file or directory SUBPATH, back by reference"
 	var cmd *cobra.Command
 	cmd = f.pathCommand("restore PATH NAME [SUBPATH]", short, 0, func(r *adminRun, dir string) error {
@@ -42,7 +45,7 @@ func (f *adminFlags) snapshotRestoreCommand() *cobra.Command {
 				return err
 			}
 		}
-		return r.restoreSnapshot(job)
+		return r.restoreSnapshot(job, settings)
 	})
 	cmd.Args = cobra.RangeArgs(2, 3)
 	cmd.Long = short + `
@@ -52,7 +55,8 @@ directory to the exact state of the snapshot, pass --overwrite and --delete. Che
 with --dry-run first.
 
 With --to DIR/, SUBPATH is restored into DIR under its own name. Without the slash, --to names the
-copy itself, except that a file goes into an existing directory. Missing parents are created.` + pathHelp
+copy itself, except that a file goes into an existing directory. Missing parents are created.` + settingsHelp + pathHelp
+	settings.add(cmd)
 	cmd.Flags().StringVar(&to, "to", "", "restore to this path; with a final slash, SUBPATH goes into it")
 	cmd.Flags().BoolVar(&job.Overwrite, "overwrite", false, "replace files that have changed since the snapshot")
 	cmd.Flags().BoolVar(&job.Delete, "delete", false, "delete files that are not in the snapshot")
@@ -60,7 +64,21 @@ copy itself, except that a file goes into an existing directory. Missing parents
 	return cmd
 }
 
-func (r *adminRun) restoreSnapshot(job treecopy.Job) error {
+// RestoredSnapshot is the result of "cfs admin snapshot restore".
+type RestoredSnapshot struct {
+	treecopy.Result
+	dirsettings.Report
+}
+
+func (r *adminRun) restoreSnapshot(job treecopy.Job, flags settingsFlags) error {
+	var settings *dirsettings.SnapshotCopy
+	if !flags.none {
+		var err error
+		if settings, err = dirsettings.NewSnapshotCopy(r.ctx, r.Client, job.Dir); err != nil {
+			return err
+		}
+		job.Visit = settings.Visit
+	}
 	job.ConnectTimeout = r.config.Timeout
 	job.Progress = func(action treecopy.Action, name string, sofar *treecopy.Result) error {
 		if job.DryRun && !r.JSON && action != treecopy.Skip {
@@ -79,16 +97,39 @@ func (r *adminRun) restoreSnapshot(job treecopy.Job) error {
 	if err != nil {
 		return err
 	}
-	restored, did := "Restored", "did"
-	if job.DryRun {
-		restored, did = "Dry run: would restore", "would"
+	report := dirsettings.Report{NotRestored: []string{}}
+	var settingsErr error
+	if settings != nil {
+		report, settingsErr = settings.Restore(r.ctx, r.Client, dirsettings.Target{
+			Schedules: flags.schedules || result.Path == path.Join(job.Dir, job.Sub), DryRun: job.DryRun,
+			Progress: func(text string) { r.Progress.Show("%s", text) },
+		})
 	}
-	err = r.PrintLine(result, fmt.Sprintf("%s %s (%s) to %q; %d unchanged, %d deleted.",
-		restored, units.Count(result.Restored, "name"), units.Format(result.RestoredBytes), result.Path, result.Unchanged, result.Deleted))
-	if err != nil || result.Kept == 0 {
+	restored := "Restored"
+	if job.DryRun {
+		restored = "Dry run: would restore"
+	}
+	text := fmt.Sprintf("%s %s (%s) to %q; %d unchanged, %d deleted.",
+		restored, units.Count(result.Restored, "name"), units.Format(result.RestoredBytes), result.Path, result.Unchanged, result.Deleted)
+	if report.Volumes+report.Schedules > 0 {
+		text += fmt.Sprintf(" With %s and %s.", units.Count(report.Volumes, "volume"), units.Count(report.Schedules, "schedule"))
+	}
+	if err := r.printRestored(RestoredSnapshot{result, report}, text, report); err != nil {
 		return err
 	}
-	// The remedy names no flag that discards data, because users follow it without checking.
+	return errors.Join(settingsErr, keptError(result))
+}
+
+// keptError returns an error if a copy has left changed files alone. The remedy names no flag
+// that discards data, because users follow it without checking.
+func keptError(result treecopy.Result) error {
+	if result.Kept == 0 {
+		return nil
+	}
+	did := "did"
+	if result.DryRun {
+		did = "would"
+	}
 	return cfs.Errorf("", cfs.Exists, "%s not restore %s because the destination has changed, such as %q: rename what is there, or restore to a new path with --to",
 		did, units.Count(result.Kept, "file"), result.KeptPaths[0])
 }

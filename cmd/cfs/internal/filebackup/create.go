@@ -15,6 +15,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/dirsettings"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/restic"
 	"github.com/claudefs/claudefs/fuse"
 	"github.com/claudefs/claudefs/internal/backup"
@@ -83,13 +84,19 @@ func (c *creation) create(ctx context.Context) (err error) {
 		return err
 	}
 	c.outcome.Failure = "cannot read the directory's settings"
-	settings, err := saveSettings(ctx, c.job.Admin, c.path)
+	current, err := dirsettings.Read(ctx, c.job.Admin, c.path)
+	if err != nil {
+		return err
+	}
+	current.Drop(func(rel escaped) bool { return stagingPath.MatchString(dirsettings.Resolve(c.path, rel)) })
+	settings, err := current.Encode()
 	if err != nil {
 		return err
 	}
 	if err := c.job.deleteAbandonedSnapshots(ctx); err != nil {
 		c.job.Restic.Warn(fmt.Sprint("cannot delete the snapshot of a killed backup: ", err))
 	}
+	c.job.deleteAbandonedStaging(ctx, c.run)
 	c.outcome.Failure = "cannot open the repository"
 	if c.repo, err = restic.Open(ctx, c.job.Restic); err != nil {
 		return err
@@ -174,7 +181,7 @@ func (c *creation) upload(ctx context.Context, settings []byte, earlier []Backup
 func (c *creation) takeInventory(ctx context.Context, root cfs.Ino) (*inventory, error) {
 	inv := &inventory{
 		dirs: c.client, exclusions: c.exclusions, holes: holeBudget{maxBytes: c.opt.MaxHoleBytes},
-		maxPathBytes: syscall.PathMax - len(filesName+"/\x00"), progress: c.job.Restic.Progress,
+		maxPathBytes: syscall.PathMax - len(filesName+"/\x00"), isRoot: c.path == "/", progress: c.job.Restic.Progress,
 	}
 	if err := inv.take(ctx, root); err != nil {
 		return nil, err
@@ -186,7 +193,7 @@ func (c *creation) takeInventory(ctx context.Context, root cfs.Ino) (*inventory,
 	}
 	for _, f := range inv.skipped {
 		c.job.Restic.Warn(f.describe(c.path))
-		c.outcome.Skipped.Add(resolve(c.path, f.Path))
+		c.outcome.Skipped.Add(dirsettings.Resolve(c.path, f.Path))
 	}
 	return inv, nil
 }
@@ -208,7 +215,10 @@ func (c *creation) prepare(inv *inventory, settings []byte) (src restic.Source, 
 	top := filepath.Join(c.dir, filesName)
 	c.exclusions.addTo(&patterns, top)
 	for _, f := range inv.skipped {
-		patterns.AddPath(resolve(top, f.Path))
+		patterns.AddPath(dirsettings.Resolve(top, f.Path))
+	}
+	for _, name := range inv.staging {
+		patterns.AddPath(filepath.Join(top, name))
 	}
 	src.ExcludeFile, src.TotalBytes = filepath.Join(c.dir, patternsName), want.bytes
 	last := ""

@@ -13,6 +13,9 @@
 // skipped files. restic saves the backup with the tag "incomplete". Create replaces that tag only
 // if restic's totals equal the inventory's, so a run that dies leaves no complete backup.
 //
+// Restore lets restic write only where nothing can be lost: into an empty destination, or into a
+// staging directory that package treecopy then copies by reference.
+//
 // A series is the backups of one directory of one cluster identity. Tags name the series, and
 // retention applies within it.
 package filebackup

@@ -2,7 +2,6 @@ package filebackup
 
 import (
 	"fmt"
-	"reflect"
 	"strings"
 	"testing"
 
@@ -30,31 +29,4 @@ func TestFind(t *testing.T) {
 			t.Errorf("case %d: got %q, %v; want %q, %s", i, b.ID, err, c.id, c.err)
 		}
 	}
-}
-
-func TestSettingsFormat(t *testing.T) {
-	got, err := parseSettings(strings.NewReader(`{"volumes": [{"path": "a/%FF", "quota_bytes": 1, "quota_inodes": 2}],
-		"schedules": [{"path": ".", "name": "n", "every_ns": 3, "keep": 4}]}`))
-	want := settings{
-		Volumes:   []volume{{Path: "a/\xff", QuotaBytes: 1, QuotaInodes: 2}},
-		Schedules: []schedule{{Path: ".", Name: "n", Every: 3, Keep: 4}},
-	}
-	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v, %v; want %+v", got, err, want)
-	}
-	if _, err := parseSettings(strings.NewReader(`{"unknown": []}`)); err == nil {
-		t.Error("an unknown setting was ignored")
-	}
-}
-
-func FuzzSettingsStayInDestination(f *testing.F) {
-	f.Add(`{"volumes": [{"path": "../x"}, {"path": "/%2E%2E/y"}, {"path": "."}]}`)
-	f.Fuzz(func(t *testing.T, text string) {
-		s, _ := parseSettings(strings.NewReader(text))
-		for _, v := range s.Volumes {
-			if _, inside := relative("/to", resolve("/to", v.Path)); !inside {
-				t.Errorf("%q leaves the destination", v.Path)
-			}
-		}
-	})
 }

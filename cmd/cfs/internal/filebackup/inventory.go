@@ -32,11 +32,13 @@ type inventory struct {
 	dirs         dirReader
 	exclusions   exclusions
 	holes        holeBudget
-	maxPathBytes int // of a relative path that restic can open
+	maxPathBytes int  // of a relative path that restic can open
+	isRoot       bool // the tree is a snapshot of "/"
 	progress     func(string)
 
 	totals  totals
 	skipped []skippedFile
+	staging []string // the names of the staging directories of restores
 }
 
 // take walks a tree.
@@ -65,6 +67,9 @@ func (inv *inventory) addDir(ctx context.Context, dir cfs.Ino, names []string, p
 func (inv *inventory) add(ctx context.Context, e cfs.Dirent, names []string, pathBytes int) error {
 	switch kind := e.Mode & cfs.ModeType; {
 	case inv.exclusions.match(names):
+		return nil
+	case inv.isRoot && len(names) == 1 && isStaging(ctx, inv.dirs, e):
+		inv.staging = append(inv.staging, e.Name)
 		return nil
 	case pathBytes > inv.maxPathBytes:
 		return inv.skip(skippedFile{Path: escaped(strings.Join(names, "/")), Reason: reasonLongPath, Ino: e.Ino.Live()})

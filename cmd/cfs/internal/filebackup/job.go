@@ -14,6 +14,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/dirsettings"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/restic"
 	"github.com/claudefs/claudefs/fuse"
 	"github.com/claudefs/claudefs/internal/mountinfo"
@@ -38,6 +39,9 @@ const (
 	// cleanupTimeout bounds each step that must also happen after an interrupt.
 	cleanupTimeout = time.Minute
 )
+
+// escaped is a path or a pattern in a stored format.
+type escaped = dirsettings.Escaped
 
 // Job connects a cluster with a repository. All fields are required, and so is Client.Logger.
 type Job struct {

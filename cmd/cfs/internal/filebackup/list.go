@@ -56,24 +56,8 @@ func (b Backup) sameSeries(other Backup) bool {
 	return b.Identity == other.Identity && b.Path == other.Path
 }
 
-// escaped is a path or a name that is percent-encoded as text. JSON cannot hold invalid UTF-8, and
-// a tag cannot hold a comma.
-type escaped string
-
-func (e escaped) encode() string { return strings.ReplaceAll(url.PathEscape(string(e)), "%2F", "/") }
-
-// MarshalText implements encoding.TextMarshaler.
-func (e escaped) MarshalText() ([]byte, error) { return []byte(e.encode()), nil }
-
-// UnmarshalText implements encoding.TextUnmarshaler.
-func (e *escaped) UnmarshalText(text []byte) error {
-	s, err := url.PathUnescape(string(text))
-	*e = escaped(s)
-	return err
-}
-
 func seriesTags(identity, dir string) []string {
-	return []string{productTag, identityPrefix + identity, pathPrefix + escaped(dir).encode()}
+	return []string{productTag, identityPrefix + identity, pathPrefix + escaped(dir).Encode()}
 }
 
 func newBackup(s restic.Snapshot) Backup {

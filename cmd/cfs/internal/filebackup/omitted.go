@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/dirsettings"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/restic"
 )
 
@@ -44,7 +45,7 @@ func (f skippedFile) describe(dir string) string {
 	case reasonLongPath:
 		why = "its path is too long for Linux"
 	}
-	return fmt.Sprintf("skipped %q: %s", resolve(dir, f.Path), why)
+	return fmt.Sprintf("skipped %q: %s", dirsettings.Resolve(dir, f.Path), why)
 }
 
 func newOmitted(patterns []string, skipped []skippedFile) omitted {

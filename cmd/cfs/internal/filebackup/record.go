@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/dirsettings"
 	"github.com/claudefs/claudefs/internal/backup"
 )
 
@@ -49,7 +50,7 @@ func (r recorder) finish(ctx context.Context, outcome backup.FileRun, b Backup, 
 			if other.Active != nil || other.Failure == "" && other.Skipped.Count == 0 {
 				return false
 			}
-			rel, inside := relative(r.dir, string(other.Path))
+			rel, inside := dirsettings.Relative(r.dir, string(other.Path))
 			if inside && !excluded.cover(splitPath(string(rel))) && other.EndedNS < b.started.UnixNano() {
 				return true
 			}

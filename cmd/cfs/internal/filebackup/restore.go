@@ -9,103 +9,238 @@ import (
 	"path/filepath"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/dirsettings"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/restic"
+	"github.com/claudefs/claudefs/cmd/internal/treecopy"
 	"github.com/claudefs/claudefs/fuse"
 )
 
 // RestoreOptions modify Restore.
 type RestoreOptions struct {
-	Overwrite  bool // allow a destination that is not empty
+	// Include selects files and directories, by their paths in the cluster of the backup, or relative
+	// to the directory that was backed up. If it is empty, everything is restored.
+	Include []string
+	// Overwrite replaces files that differ. Without it and Include, the destination must be empty.
+	Overwrite  bool
 	NoSettings bool // restore only the files
+	Schedules  bool // restore schedules even at another path than the backup's
 	NoLock     bool // do not write to the repository
 }
 
 // Restored is the result of Restore.
 type Restored struct {
-	Backup    Backup `json:"backup"`
-	Path      string `json:"path"`
-	Volumes   int    `json:"volumes"`
-	Schedules int    `json:"schedules"`
+	Backup Backup `json:"backup"`
+	Path   string `json:"path"`
+	dirsettings.Report
+	// Copied is set unless the whole backup went into an empty directory.
+	Copied *treecopy.Result `json:"copied,omitempty"`
+	// Missing counts the included paths that the backup lacks. NotRestored names them.
+	Missing int `json:"missing"`
+}
+
+// restoration is one run of Restore.
+type restoration struct {
+	*run
+	job       *Job
+	opt       RestoreOptions
+	repo      *restic.Repository
+	selection *selection
+
+	settings *dirsettings.Settings // empty with NoSettings
+	dirs     map[escaped]dirsettings.State
+	omitted  []string // lines about the files that are not restored
+	result   Restored
 }
 
 // Restore copies a backup to a directory whose parent exists. The name is "latest", or a prefix of
 // an ID. The settings come last, because a volume may be over its quota or share hard links with
-// another.
+// another. If only they fail, Restore returns a result with the error.
 func (j *Job) Restore(ctx context.Context, name, dir string, opt RestoreOptions) (_ *Restored, err error) {
-	repo, err := restic.Open(ctx, j.Restic)
-	if err != nil {
+	r := &restoration{job: j, opt: opt, result: Restored{Path: dir}}
+	if err := r.choose(ctx, name); err != nil {
 		return nil, err
 	}
-	list, err := List(ctx, repo)
-	if err != nil {
-		return nil, err
-	}
-	result := &Restored{Path: dir}
-	if result.Backup, err = find(list, name); err != nil {
-		return nil, err
-	}
-	if !result.Backup.Complete {
-		j.Restic.Warn("this backup is incomplete: it may lack files")
-	}
-	r, err := j.start(ctx)
-	if err != nil {
+	if r.run, err = j.start(ctx); err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, r.close(ctx)) }()
-	root, err := r.destination(ctx, dir, opt.Overwrite)
-	if err != nil {
+	j.deleteAbandonedStaging(ctx, r.run)
+	if err := r.restoreFiles(ctx, dir); err != nil {
 		return nil, err
 	}
+	r.result.Report, err = r.settings.Restore(ctx, j.Admin, dirsettings.Target{
+		Dir: dir, Dirs: r.dirs, Schedules: opt.Schedules || dir == r.result.Backup.Path, Progress: j.Restic.Progress,
+	})
+	r.result.NotRestored = append(r.result.NotRestored, r.omitted...)
+	return &r.result, err
+}
+
+// choose finds the backup, and what it has left out of the selection.
+func (r *restoration) choose(ctx context.Context, name string) (err error) {
+	if r.repo, err = restic.Open(ctx, r.job.Restic); err != nil {
+		return err
+	}
+	list, err := List(ctx, r.repo)
+	if err != nil {
+		return err
+	}
+	b, err := find(list, name)
+	if err != nil {
+		return err
+	}
+	if r.result.Backup = b; !b.Complete {
+		r.job.Restic.Warn("this backup is incomplete: it may lack files")
+	}
+	if r.selection, err = newSelection(b.Path, r.opt.Include); err != nil {
+		return err
+	}
+	o, err := readOmitted(ctx, r.repo, b)
+	if err != nil { // The files may still be readable.
+		r.omitted = append(r.omitted, fmt.Sprint("what the backup left out, which is unknown: ", err))
+	}
+	for _, pattern := range o.Excluded {
+		r.omitted = append(r.omitted, fmt.Sprintf("files that match %q: the backup excluded them", pattern))
+	}
+	for _, f := range o.Skipped {
+		if r.selection.contains(f.Path) {
+			r.omitted = append(r.omitted, fmt.Sprintf("%q: the backup skipped it, but an earlier one may have it", dirsettings.Resolve(b.Path, f.Path)))
+		}
+	}
+	return nil
+}
+
+func (r *restoration) restoreFiles(ctx context.Context, dir string) error {
+	root, err := fuse.FindRoot(ctx, r.client, dir)
+	var entries []cfs.Dirent
+	if err == nil {
+		entries, err = r.client.ReadDirAfter(ctx, root, "")
+	} else if errors.Is(err, cfs.NotFound) {
+		root = 0
+		_, err = fuse.FindRoot(ctx, r.client, path.Dir(dir))
+	}
+	switch {
+	case err != nil:
+		return err
+	case r.selection != nil:
+		return r.restoreStaged(ctx, dir, 0)
+	case len(entries) == 0:
+		return r.restoreDirectly(ctx, dir, root)
+	case r.opt.Overwrite:
+		return r.restoreStaged(ctx, dir, root)
+	}
+	return cfs.Errorf("", cfs.NotEmpty, "%q is not empty: restore to a new directory, or pass --overwrite to replace files there", dir)
+}
+
+// restoreDirectly lets restic write into an empty directory, which it creates if root is 0.
+func (r *restoration) restoreDirectly(ctx context.Context, dir string, root cfs.Ino) error {
+	if root == 0 {
+		parent, err := fuse.FindRoot(ctx, r.client, path.Dir(dir))
+		if err != nil {
+			return err
+		}
+		a, err := r.client.Create(ctx, cfs.Cred{}, parent, path.Base(dir), cfs.ModeDir|0o700, 0, "", true)
+		if err != nil {
+			return err
+		}
+		root = a.Ino
+	}
+	if err := r.download(ctx, root, false); err != nil {
+		return fmt.Errorf("%w; the restore is incomplete, and --overwrite continues it", err)
+	}
+	if err := r.readSettings(); err != nil {
+		return fmt.Errorf("restored the files, but no settings: %w", err)
+	}
+	for rel := range r.dirs {
+		a, err := r.job.Admin.Lookup(ctx, dirsettings.Resolve(dir, rel))
+		if err == nil && a.IsDir() {
+			r.dirs[rel] = dirsettings.Restored
+		} else if err != nil && !errors.Is(err, cfs.NotFound) && !errors.Is(err, cfs.NotDir) {
+			return fmt.Errorf("restored the files, but no settings: %w", err)
+		}
+	}
+	return nil
+}
+
+// restoreStaged lets restic write into a staging directory, and then replaces each name in one
+// step. restic itself would remove or rewrite a file before it has the new one.
+func (r *restoration) restoreStaged(ctx context.Context, dir string, seed cfs.Ino) error {
+	s := r.job.newStaging(r.run)
+	defer func() { s.remove(ctx, dir == "/" && r.result.Copied != nil && r.selection.contains(".")) }()
+	files, err := s.create(ctx, seed)
+	if err == nil {
+		err = r.download(ctx, files, seed != 0)
+	}
+	if err == nil {
+		err = r.readSettings()
+	}
+	var missing []string
+	if err == nil {
+		missing, err = r.selection.missing(ctx, r.client, files)
+	}
+	if err != nil {
+		return fmt.Errorf("%w; %q is unchanged", err, dir)
+	}
+	for _, name := range missing {
+		r.omitted = append(r.omitted, fmt.Sprintf("%q: it is not in the backup", name))
+	}
+	if r.result.Missing = len(missing); r.selection != nil && len(missing) == len(r.selection.paths)+len(r.selection.outside) {
+		r.result.Copied = &treecopy.Result{Path: dir, KeptPaths: []string{}}
+		return nil
+	}
+	copied, err := s.copy(ctx, "replacing", treecopy.Job{
+		Root: files, To: dir, Overwrite: r.opt.Overwrite, NoRead: r.opt.Overwrite, Parents: r.selection.parents(dir),
+		Visit: func(d treecopy.Directory) {
+			rel, _ := dirsettings.Relative(dir, d.Path)
+			if _, ok := r.dirs[rel]; ok && d.Restored {
+				r.dirs[rel] = dirsettings.Restored
+			} else if ok && r.selection.contains(rel) {
+				r.dirs[rel] = dirsettings.Kept
+			}
+		},
+	})
+	if err != nil {
+		return fmt.Errorf("%w; the restore is incomplete, and can be repeated", err)
+	}
+	r.result.Copied = &copied
+	return nil
+}
+
+// download runs restic on a directory of the cluster. With seeded, it deletes other files there.
+func (r *restoration) download(ctx context.Context, root cfs.Ino, seeded bool) error {
+	to := restic.Destination{Dir: r.dir, Delete: seeded, NoLock: r.opt.NoLock}
+	if r.selection != nil {
+		to.IncludeFile = filepath.Join(r.dir, patternsName)
+		if err := os.WriteFile(to.IncludeFile, r.selection.patterns(), 0o600); err != nil {
+			return err
+		}
+	}
 	session := r.client.Session()
-	err = r.withMount(fuse.Options{Root: root}, func() error { return repo.Restore(ctx, result.Backup.ID, r.dir, opt.NoLock) })
+	err := r.withMount(fuse.Options{Root: root}, func() error { return r.repo.Restore(ctx, r.result.Backup.ID, to) })
 	if err == nil {
 		err = r.client.Flush(ctx)
 	}
 	if err == nil && r.client.Session() != session { // restic does not call fsync.
 		err = cfs.Errorf("", cfs.IO, "the session expired, so written data may be lost")
 	}
-	if err != nil {
-		return nil, fmt.Errorf("%w; the restore is incomplete, and --overwrite continues it", err)
-	}
-	if !opt.NoSettings {
-		if err := j.restoreSettings(ctx, r, result); err != nil {
-			return nil, fmt.Errorf("restored the files, but not all settings: %w", err)
-		}
-	}
-	return result, nil
+	return err
 }
 
-// destination returns the directory to restore into, which it creates if it is missing.
-func (r *run) destination(ctx context.Context, dir string, overwrite bool) (cfs.Ino, error) {
-	ino, err := fuse.FindRoot(ctx, r.client, dir)
-	if errors.Is(err, cfs.NotFound) {
-		parent, err := fuse.FindRoot(ctx, r.client, path.Dir(dir))
-		if err != nil {
-			return 0, err
-		}
-		a, err := r.client.Create(ctx, cfs.Cred{}, parent, path.Base(dir), cfs.ModeDir|0o700, 0, "", true)
-		return a.Ino, err
+// readSettings reads the file that download has restored.
+func (r *restoration) readSettings() error {
+	r.settings, r.dirs = new(dirsettings.Settings), map[escaped]dirsettings.State{}
+	if r.opt.NoSettings {
+		return nil
 	}
-	if err != nil || overwrite {
-		return ino, err
-	}
-	entries, err := r.client.ReadDirAfter(ctx, ino, "")
-	if len(entries) > 0 {
-		err = cfs.Errorf("", cfs.NotEmpty, "%q is not empty: restore to a new directory, or pass --overwrite to replace files there", dir)
-	}
-	return ino, err
-}
-
-func (j *Job) restoreSettings(ctx context.Context, r *run, result *Restored) error {
 	f, err := os.Open(filepath.Join(r.dir, settingsName))
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	s, err := parseSettings(f)
-	if err != nil {
+	if r.settings, err = dirsettings.Parse(f); err != nil {
 		return err
 	}
-	result.Volumes, result.Schedules = len(s.Volumes), len(s.Schedules)
-	return s.restore(ctx, j.Admin, result.Path, j.Restic.Progress)
+	for _, rel := range r.settings.Paths() {
+		r.dirs[rel] = dirsettings.Absent
+	}
+	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/dirsettings"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/restic"
 )
 
@@ -32,7 +33,7 @@ func (r Retention) apply(ctx context.Context, repo *restic.Repository, created B
 	var remove []string
 	for _, b := range slices.Concat(series, slices.DeleteFunc(twins, other)) {
 		if f, ok := holders[b.ID]; ok {
-			warn(fmt.Sprintf("keeping backup %.8s, the last one before %q was skipped", b.ID, resolve(b.Path, f.Path)))
+			warn(fmt.Sprintf("keeping backup %.8s, the last one before %q was skipped", b.ID, dirsettings.Resolve(b.Path, f.Path)))
 		} else if !keep[b.ID] {
 			remove = append(remove, b.ID)
 		}
@@ -93,7 +94,7 @@ func (c resticContents) skipped(ctx context.Context, b Backup) ([]skippedFile, e
 func (c resticContents) holds(ctx context.Context, b Backup, files []skippedFile) ([]bool, error) {
 	paths := make([]string, len(files))
 	for i, f := range files {
-		paths[i] = resolve("/"+filesName, f.Path)
+		paths[i] = dirsettings.Resolve("/"+filesName, f.Path)
 	}
 	return c.repo.HasFiles(ctx, b.ID, paths)
 }

@@ -265,14 +265,26 @@ func (r *Repository) HasFiles(ctx context.Context, id string, paths []string) ([
 	return has, nil
 }
 
-// Restore writes a snapshot into a directory. With noLock it needs only read access, but fails if
-// the repository is pruned meanwhile.
-func (r *Repository) Restore(ctx context.Context, id, dir string, noLock bool) error {
+// Destination says where to restore a snapshot, and how.
+type Destination struct {
+	Dir         string
+	IncludeFile string // the path of a PatternFile, or empty for all files
+	Delete      bool   // remove the files in Dir that the snapshot lacks
+	// NoLock makes read access enough, but the restore fails if the repository is pruned meanwhile.
+	NoLock bool
+}
+
+// Restore writes a snapshot into a directory. It removes and rewrites existing files in place.
+func (r *Repository) Restore(ctx context.Context, id string, to Destination) error {
+	args := []string{"restore", "--json", "--sparse", fmt.Sprint("--no-lock=", to.NoLock), fmt.Sprint("--delete=", to.Delete), "--target=" + to.Dir, id}
+	if to.IncludeFile != "" {
+		args = append(args, "--include-file="+to.IncludeFile)
+	}
 	return r.runLocking(ctx, "", func(line []byte) {
 		if m := parseMessage(line); m.Type == "status" {
 			r.progress("restoring", m.BytesRestored, m.TotalBytes)
 		}
-	}, "restore", "--json", "--sparse", fmt.Sprint("--no-lock=", noLock), "--target="+dir, id)
+	}, args...)
 }
 
 // Forget removes snapshots, and frees their data.

@@ -1,0 +1,170 @@
+package admin
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/test/internal/harness"
+)
+
+func wantNoStaging(t *testing.T, point string) {
+	t.Helper()
+	if left, _ := filepath.Glob(point + "/.cfs-backup-*"); len(left) > 0 {
+		t.Errorf("left behind: %q", left)
+	}
+}
+
+func expireBackupSessions(t *testing.T, c *cluster.Cluster) {
+	for line := range strings.Lines(harness.Admin(t, c, "sessions")) {
+		if strings.Contains(line, "cfs-backup-") {
+			harness.Admin(t, c, "session", "expire", strings.Fields(line)[0])
+		}
+	}
+}
+
+func TestFileBackupRestoresSelectedFiles(t *testing.T) {
+	needRestic(t)
+	c, repo := harness.Start(t, oneServer), t.TempDir()
+	m, cli := harness.Mount(t, c, "mnt"), backupCLI{t, c, *resticFlag}
+	dir := m.Point + "/p"
+	harness.Shell(t, m.Point, "mkdir -p p/d/e p/gone; cd p; for f in d/a d/b d/e/c gone/f gone/g; do echo old >$f; done; chmod 710 gone")
+	odd := []string{"*", "two\nlines", "\xff ", "[a]$HOME\\", "#"}
+	for _, name := range odd {
+		must(t, os.WriteFile(dir+"/d/"+name, []byte("old\n"), 0o644))
+	}
+	harness.Admin(t, c, "volume", "create", "/p/gone", "--quota-inodes", "77")
+	cli.ok(nil, "create", "/p", repo)
+	harness.Shell(t, dir, "rm -r gone d/e; for f in d/*; do echo new >\"$f\"; done; chmod 700 d")
+	restore := []string{"restore", repo, "latest", "--to", "/p"}
+	wantTree := func(want string) {
+		t.Helper()
+		harness.WantText(t, harness.Shell(t, dir, "echo $(cat d/a d/b d/e/c; ls gone; stat -c %a d gone)"), want)
+		wantNoStaging(t, m.Point)
+	}
+
+	cli.fails(`has changed, such as "/p/d/a"`, append(restore, "--include", "/p/d/a", "--include", "d/e", "--include", "/p/gone/f")...)
+	wantTree("new new old f 700 710")
+	harness.WantText(t, savedSettings(t, c), "{/p/gone 0 77}")
+
+	list := filepath.Join(t.TempDir(), "list")
+	must(t, os.WriteFile(list, []byte("# nothing\n"), 0o600))
+	cli.fails("has no paths", append(restore, "--files-from", list, "--overwrite")...)
+	text := "/p/never\n/elsewhere\n/p/d/a/x\n"
+	for _, name := range odd {
+		text += fmt.Sprintf("%q\n", "/p/d/"+name)
+	}
+	must(t, os.WriteFile(list, []byte(text), 0o600))
+	stdout, stderr, err := cli.run(append(restore, "--files-from", list, "--overwrite")...)
+	harness.WantText(t, fmt.Sprint(stdout, stderr, err), "lacks 3 included paths", "/p/never", "/elsewhere", "exit status 1")
+	wantTree("new new old f 700 710")
+	for _, name := range odd {
+		harness.WantContent(t, dir+"/d/"+name, []byte("old\n"))
+	}
+
+	cli.ok(nil, "restore", repo, "latest", "--to", "/new", "--include", "d/b")
+	harness.WantText(t, harness.Shell(t, m.Point, "echo $(find new) $(cat new/d/b)"), "new new/d new/d/b old")
+}
+
+func TestFileBackupOverwriteHarmsNothing(t *testing.T) {
+	needRestic(t)
+	c, repo, reference := harness.Start(t, oneServer), t.TempDir(), harness.TempDir(t)
+	m, cli := harness.Mount(t, c, "mnt"), backupCLI{t, c, *resticFlag}
+	writeBackupTree(t, m.Point)
+	harness.Admin(t, c, "volume", "create", "/projects") // "link" now has a name in each volume.
+	cli.ok(nil, "create", "/", repo)
+	harness.Output(t, "rsync", "-aHAXS", m.Point+"/", reference)
+	var result struct{ Copied struct{ Restored int } }
+	restore := []string{"restore", repo, "latest", "--to", "/", "--overwrite"}
+	if cli.ok(&result, restore...); result.Copied.Restored > 1 {
+		t.Errorf("replaced %d names of an intact tree", result.Copied.Restored)
+	}
+	harness.WantContent(t, m.Point+"/link", []byte("linked\n"))
+	harness.WantContent(t, m.Point+"/projects/link", []byte("linked\n"))
+
+	harness.Shell(t, m.Point, "echo newer >edited; rm one symlink projects/large; echo file >symlink; rmdir empty; echo file >empty; echo x >extra")
+	const describe = "cat edited symlink empty extra; ls"
+	before := harness.Shell(t, m.Point, describe)
+	damaged := t.TempDir()
+	harness.Shell(t, damaged, fmt.Sprintf(`cp -a %q/. .; shred -fx -n1 "$(ls -S data/*/* | head -1)"`, repo))
+	cli.fails("is unchanged", "restore", damaged, "latest", "--to", "/", "--overwrite")
+	wantNoStaging(t, m.Point)
+	cli.on("restore", fmt.Sprintf(`%q "$@"; kill -9 $PPID; exit`, *resticFlag)).fails("killed", restore...)
+	if after := harness.Shell(t, m.Point, describe); after != before {
+		t.Errorf("failed restores changed\n%s\nto\n%s", before, after)
+	}
+
+	// A backup leaves out the files of a restore that may still be running.
+	other := t.TempDir()
+	cli.ok(nil, "create", "/", other)
+	if list := harness.Output(t, *resticFlag, "-r", other, "ls", "latest"); strings.Contains(list, "/.cfs-backup-") {
+		t.Errorf("the backup holds a staging directory:\n%.500s", list)
+	}
+	expireBackupSessions(t, c)
+	cli.ok(nil, restore...)
+	wantNoStaging(t, m.Point)
+	diff := harness.Output(t, "rsync", "-naAXc", "--itemize-changes", "--delete", reference+"/", m.Point+"/")
+	if strings.Join(strings.Fields(diff), " ") != "*deleting extra" {
+		t.Errorf("want only the extra file to differ:\n%s", diff)
+	}
+}
+
+// checkRestoredSettings checks the rule for settings. save records /p, and restore restores it.
+func checkRestoredSettings(t *testing.T, c *cluster.Cluster, save func(), restore func(to string, flags ...string) string) {
+	point := harness.Mount(t, c, "mnt").Point
+	harness.Shell(t, point, "mkdir -p p/team p/gone; echo data >p/team/f; chmod 750 p/team")
+	harness.Admin(t, c, "volume", "create", "/p/team", "--quota-inodes", "50")
+	harness.Admin(t, c, "volume", "create", "/p/gone")
+	harness.Admin(t, c, "grant", "create", "team", "--ro", "/p/team")
+	harness.Admin(t, c, "snapshot", "schedule", "set", "/p", "daily", "--every", "1d", "--keep", "3")
+	save()
+	must(t, os.Remove(point+"/p/gone"))
+	grants, schedules := harness.Admin(t, c, "grant", "list"), harness.Admin(t, c, "snapshot", "schedule", "list")
+	wantUnchanged := func() {
+		t.Helper()
+		if got := harness.Admin(t, c, "grant", "list") + harness.Admin(t, c, "snapshot", "schedule", "list"); got != grants+schedules {
+			t.Errorf("got\n%s\nwant\n%s", got, grants+schedules)
+		}
+	}
+
+	harness.WantText(t, restore("/drill"), `Not restored: schedule "daily" of "/drill"`, `Not restored: grant "team"`)
+	harness.WantText(t, savedSettings(t, c), "{/drill/gone 0 0}", "{/drill/team 0 50}")
+	wantUnchanged()
+	must(t, os.RemoveAll(point+"/drill"))
+
+	harness.Admin(t, c, "volume", "set", "/p/team", "--quota-inodes", "60")
+	restore("/p", "--overwrite")
+	harness.WantText(t, savedSettings(t, c), "{/p/gone 0 0}", "{/p/team 0 60}")
+	wantUnchanged()
+
+	restore("/plain", "--no-settings")
+	restore("/moved", "--schedules")
+	if harness.WantText(t, harness.Admin(t, c, "snapshot", "schedule", "list"), "/moved"); strings.Contains(savedSettings(t, c), "/plain") {
+		t.Error("--no-settings restored settings")
+	}
+}
+
+func oneServerWithTLS(s *cluster.Spec) { s.Nodes, s.Devices, s.TLS = 1, 1, true }
+
+func TestSnapshotRestoreSettings(t *testing.T) {
+	c := harness.Start(t, oneServerWithTLS)
+	checkRestoredSettings(t, c, func() { harness.Admin(t, c, "snapshot", "create", "/p", "s") }, func(to string, flags ...string) string {
+		return harness.Admin(t, c, append([]string{"snapshot", "restore", "/p", "s", "--to", to}, flags...)...)
+	})
+}
+
+func TestFileBackupRestoreSettings(t *testing.T) {
+	needRestic(t)
+	c, repo := harness.Start(t, oneServerWithTLS), t.TempDir()
+	cli := backupCLI{t, c, *resticFlag}
+	checkRestoredSettings(t, c, func() { cli.ok(nil, "create", "/p", repo) }, func(to string, flags ...string) string {
+		stdout, stderr, err := cli.run(append([]string{"restore", repo, "latest", "--json=false", "--to", to}, flags...)...)
+		if err != nil {
+			t.Fatal(err, stderr)
+		}
+		return stdout
+	})
+}
