@@ -95,7 +95,7 @@ var importTable = []row{
 	{"client/internal/snapcache", []string{"client/internal/ctxsync", "internal/twogen", "cfs"}, "the cache sends queries through a function, and knows no lease"},
 	{"client/internal/nameseq", []string{"cfs"}, "prediction from names alone"},
 	{"client/internal/stripeio", []string{"client/internal/ctxsync", "wire", "wire/wirepb", "ec", "iopath", "internal/ctr", "internal/invariants", "internal/layout", "internal/optrace", "cfs"}, "stripe I/O needs the cluster map and connections, and no metadata"},
-	{"internal/backup", []string{"wire/wirepb", "internal/durable", "internal/masterkey", "internal/hostfs", "cfs"}, "the leader writes the file, and cfs admin and the servers' schedule fetch it"},
+	{"internal/backup", []string{"wire/wirepb", "internal/durable", "internal/units", "internal/masterkey", "internal/hostfs", "cfs"}, "the leader writes the file, and cfs admin and the servers' schedule fetch it"},
 	{"internal/verify/linear", []string{"client", "internal/chanlock", "cfs"}, "test/linear and cfs-dev share one workload and its models"},
 	{"internal/verify/nemesis", nil, "the fault schedule knows no kind of cluster: adapters supply the faults"},
 	{"internal/verify/nfsclient", []string{"internal/xdr"}, "one NFSv3 client tests the gateway and measures it and its peers"},
