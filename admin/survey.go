@@ -35,7 +35,9 @@ func (c *Client) survey(ctx context.Context) (*survey, error) {
 	}
 	if s.FromLeader {
 		v.consumers, v.consumersErr = c.Consumers(ctx)
-		v.fileBackups, v.fileBackupsErr = c.fileBackupRuns(ctx, s.Map.Identity)
+		if s.Reply.FileBackup != nil { // Otherwise the status says that they are unknown.
+			v.fileBackups, v.fileBackupsErr = c.fileBackupRuns(ctx, s.Map.Identity)
+		}
 		if s.Map.Volumes.Quotas {
 			v.fullVolumes, v.volumesErr = fullVolumes(ctx, c.conn())
 		}
