@@ -2,8 +2,10 @@ package filebackup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"path"
 	"reflect"
 	"slices"
@@ -187,5 +189,21 @@ func TestRetention(t *testing.T) {
 		if slices.Sort(got); err != nil || strings.Join(got, " ") != c.want {
 			t.Errorf("%s: kept %v, want %s: %v", name, got, c.want, err)
 		}
+	}
+}
+
+func TestRemoveDeadRunDirs(t *testing.T) {
+	parent, old := t.TempDir(), time.Now().Add(-time.Hour)
+	dead, deadErr := makeRunDir(parent, runPrefix+strings.Repeat("A", 26))
+	live, liveErr := makeRunDir(parent, runPrefix+strings.Repeat("B", 26))
+	_, newErr := makeRunDir(parent, runPrefix+strings.Repeat("C", 26))
+	lock, lockErr := lockRunDir(live)
+	if err := errors.Join(deadErr, liveErr, newErr, lockErr, os.Chtimes(dead, old, old), os.Chtimes(live, old, old)); err != nil {
+		t.Fatal(err)
+	}
+	defer lock.Close()
+	err := removeDeadRunDirs(parent)
+	if left, _ := os.ReadDir(parent); err != nil || len(left) != 2 || left[0].Name() != path.Base(live) {
+		t.Errorf("left %v, want the locked and the new directory: %v", left, err)
 	}
 }

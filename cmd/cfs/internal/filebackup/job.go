@@ -54,12 +54,13 @@ type Job struct {
 // run holds the session and the temporary directory of one backup or restore.
 type run struct {
 	name, dir string
+	lock      *os.File // of dir
 	client    *client.Client
 	log       *slog.Logger
 }
 
 func (j *Job) start(ctx context.Context) (*run, error) {
-	if err := removeDeadMounts(); err != nil {
+	if err := errors.Join(removeDeadMounts(), removeDeadRunDirs(runtimeDir)); err != nil {
 		j.Restic.Warn(fmt.Sprint("cannot remove the mount of a killed backup: ", err))
 	}
 	r := &run{name: runPrefix + rand.Text(), log: j.Client.Logger}
@@ -70,12 +71,15 @@ func (j *Job) start(ctx context.Context) (*run, error) {
 	if err != nil {
 		return nil, err
 	}
+	if r.lock, err = lockRunDir(r.dir); err != nil {
+		return nil, errors.Join(err, removeRunDir(r.dir))
+	}
 	cfg := j.Client
 	cfg.Name, cfg.CacheTTL, cfg.NoAtime, cfg.WriteBehind = pki.ThisMachine()+":"+r.name, client.DefaultCacheTTL, true, true
 	ctx, cancel := context.WithTimeout(ctx, j.ConnectTimeout)
 	defer cancel()
 	if r.client, err = client.New(ctx, cfg); err != nil {
-		return nil, errors.Join(err, removeRunDir(r.dir))
+		return nil, errors.Join(err, removeRunDir(r.dir), r.lock.Close())
 	}
 	return r, nil
 }
@@ -101,7 +105,7 @@ func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 func (r *run) close(ctx context.Context) error {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
-	return errors.Join(r.client.Close(ctx), removeRunDir(r.dir))
+	return errors.Join(r.client.Close(ctx), removeRunDir(r.dir), r.lock.Close())
 }
 
 // removeRunDir is not recursive, because the cluster may still be mounted in the directory.
@@ -146,6 +150,37 @@ func removeDeadMounts() error {
 		var st syscall.Stat_t
 		if syscall.Lstat(dir, &st) == nil && st.Uid == 0 && strings.HasPrefix(filepath.Base(dir), runPrefix) {
 			err = errors.Join(err, syscall.Unmount(m.Point, syscall.MNT_DETACH), removeRunDir(dir))
+		}
+	}
+	return err
+}
+
+// lockRunDir marks a directory as in use until the result is closed, or the process ends.
+func lockRunDir(dir string) (*os.File, error) {
+	f, err := os.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// removeDeadRunDirs removes the directories of runs that were killed without leaving a mount. It
+// spares new ones, which may not be locked yet.
+func removeDeadRunDirs(parent string) (err error) {
+	entries, _ := os.ReadDir(parent) // If it is unreadable, runs use another place.
+	for _, e := range entries {
+		if !e.IsDir() || !runName.MatchString(e.Name()) {
+			continue
+		}
+		if info, err := e.Info(); err != nil || time.Since(info.ModTime()) < time.Minute {
+			continue
+		}
+		dir := filepath.Join(parent, e.Name())
+		if lock, lockErr := lockRunDir(dir); lockErr == nil {
+			err = errors.Join(err, removeRunDir(dir), lock.Close())
 		}
 	}
 	return err
