@@ -9,6 +9,7 @@ var queryNames = [queryKindEnd]string{
 	QueryVolumes: "volumes", QuerySnapshots: "snapshots", QuerySchedules: "schedules", QueryBackups: "backups", QueryScan: "scan",
 	QueryRelocations: "relocations", QueryInodes: "inodes", QueryLookupFold: "lookupfold",
 	QueryLeaseRange: "leaserange", QueryRevoked: "revoked", QueryGrants: "grants", QueryOwnerQuotas: "ownerquotas",
+	QueryGroupRows: "grouprows",
 }
 
 // String is the query's name, "unknown" for none of this version.

@@ -102,6 +102,9 @@ const (
 	// Limit}: OwnerQuotas, and the volume in Volumes. That is VolumeConverting while its files are
 	// being counted.
 	QueryOwnerQuotas
+	// QueryGroupRows lists the extent rows whose stripes are in {PGs}: Rows. It includes the rows of
+	// snapshots, and those that await deletion. The position is that of QueryRelocations.
+	QueryGroupRows
 	queryKindEnd
 )
 
@@ -125,6 +128,9 @@ const MaxQueryNames = 1024
 
 // MaxQueryInodes bounds Query.Inos.
 const MaxQueryInodes = 1024
+
+// MaxQueryPGs bounds Query.PGs.
+const MaxQueryPGs = 1 << 16
 
 // MaxFoldMatches bounds the names that one QueryLookupFold returns.
 const MaxFoldMatches = 64
@@ -179,6 +185,7 @@ type Query struct {
 
 	Snapshot uint64
 	Inos     []Ino
+	PGs      []PGID
 
 	Stride, RecordLen uint64
 	// Since, of QueryWindows with Queued, is the log index at which the last complete pass began.
@@ -229,6 +236,8 @@ type StripeInfo struct {
 	Len  uint32 // data bytes
 	Refs uint32 // extents that name it; 0 while its session's floor is not above it
 	Live uint64 // bytes that extents name
+	// Saved is the part of Refs that only snapshots hold. A server of release 0.3.0 leaves it 0.
+	Saved uint32
 }
 
 // Fate says whether a stripe must be kept.

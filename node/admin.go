@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -186,7 +187,7 @@ func (n *Node) retire(id cfs.DeviceID) {
 func (n *Node) inspect() *wirepb.InspectReply {
 	reply := &wirepb.InspectReply{NodeId: uint32(n.cfg.NodeID), Devices: n.store.Inspect(), Fills: n.store.Fills(), BackupError: n.backups.lastFailure()}
 	reply.Site, reply.ReplicationTarget, reply.FailureDomain = n.cfg.siteID(), n.cfg.ReplicationTarget, n.cfg.FailureDomain
-	reply.FaultInjection = n.cfg.FaultInjection
+	reply.FaultInjection, reply.HostName = n.cfg.FaultInjection, []byte(pki.ThisMachine())
 	reply.ReplicaDamage = n.repair.describe()
 	reply.Vanished = n.observer.roster.Vanished()
 	if bad := n.unreachable.Load(); bad != nil {

@@ -18,6 +18,7 @@ func QueryToPB(q *cfs.Query) *wirepb.Query {
 		Uid: q.Cred.UID, Gid: q.Cred.GID, Groups: q.Cred.Groups, Enforce: q.Cred.Enforce,
 		Ahead: list(q.Ahead, func(i cfs.Ino) uint64 { return uint64(i) }), OpenListed: q.OpenListed,
 		Names: list(q.Names, nameToPB), Snapshot: q.Snapshot, Inos: list(q.Inos, func(i cfs.Ino) uint64 { return uint64(i) }),
+		Pgs: list(q.PGs, func(id cfs.PGID) uint32 { return uint32(id) }),
 	}
 }
 
@@ -28,6 +29,7 @@ func QueryFromPB(m *wirepb.Query) (*cfs.Query, error) {
 	r.check(len(m.GetAhead()) <= cfs.MaxAhead, "%d inodes to prefetch exceed the limit of %d", len(m.GetAhead()), cfs.MaxAhead)
 	r.check(len(m.GetNames()) <= cfs.MaxQueryNames, "%d names exceed the limit of %d", len(m.GetNames()), cfs.MaxQueryNames)
 	r.check(len(m.GetInos()) <= cfs.MaxQueryInodes, "%d inodes exceed the limit of %d", len(m.GetInos()), cfs.MaxQueryInodes)
+	r.check(len(m.GetPgs()) <= cfs.MaxQueryPGs, "%d groups exceed the limit of %d", len(m.GetPgs()), cfs.MaxQueryPGs)
 	if r.err != nil {
 		return nil, r.err
 	}
@@ -45,6 +47,7 @@ func QueryFromPB(m *wirepb.Query) (*cfs.Query, error) {
 		Queued: m.GetQueued(), Passive: m.GetPassive(), Scan: r.scan(m.GetScan()), Subscription: r.subscription(m.GetSubscription()),
 		Names: list(m.GetNames(), func(b []byte) string { return r.entry("name", b) }), Snapshot: m.GetSnapshot(),
 		Inos: list(m.GetInos(), func(i uint64) cfs.Ino { return cfs.Ino(i) }),
+		PGs:  list(m.GetPgs(), func(id uint32) cfs.PGID { return cfs.PGID(id) }),
 	}
 	r.check(len(q.Cred.Groups) <= MaxCredGroups, "%d groups exceed the limit of %d", len(q.Cred.Groups), MaxCredGroups)
 	r.check(q.Kind.Valid(), "unknown query kind %d", q.Kind)
@@ -72,7 +75,7 @@ func AnswerToPB(a *cfs.Answer) *wirepb.Answer {
 		}),
 		More: a.More, ByCookie: a.ByCookie, NoXattrs: a.NoXattrs, Relayed: a.Relayed, Quiet: a.Quiet, PauseUs: a.PauseUS, Sweep: a.Sweep, Resumed: a.Resumed,
 		Stripes: list(a.Stripes, func(s cfs.StripeInfo) *wirepb.StripeInfo {
-			return &wirepb.StripeInfo{Ref: stripeRefToPB(s.StripeRef), Len: s.Len, Refs: s.Refs, Live: s.Live}
+			return &wirepb.StripeInfo{Ref: stripeRefToPB(s.StripeRef), Len: s.Len, Refs: s.Refs, Live: s.Live, Saved: s.Saved}
 		}),
 		Fates:   list(a.Fates, func(f cfs.Fate) uint32 { return uint32(f) }),
 		Windows: list(a.Windows, windowToPB),
@@ -114,7 +117,7 @@ func AnswerFromPB(m *wirepb.Answer) (*cfs.Answer, error) {
 		More: m.GetMore(), ByCookie: m.GetByCookie(), NoXattrs: m.GetNoXattrs(), Relayed: m.GetRelayed(), Quiet: m.GetQuiet(),
 		PauseUS: m.GetPauseUs(), Sweep: m.GetSweep(), Resumed: m.GetResumed(),
 		Stripes: list(m.GetStripes(), func(s *wirepb.StripeInfo) cfs.StripeInfo {
-			return cfs.StripeInfo{StripeRef: stripeRefFromPB(s.GetRef()), Len: s.GetLen(), Refs: s.GetRefs(), Live: s.GetLive()}
+			return cfs.StripeInfo{StripeRef: stripeRefFromPB(s.GetRef()), Len: s.GetLen(), Refs: s.GetRefs(), Live: s.GetLive(), Saved: s.GetSaved()}
 		}),
 		Fates:   list(m.GetFates(), r.fate),
 		Windows: list(m.GetWindows(), r.window),

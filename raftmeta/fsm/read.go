@@ -44,6 +44,8 @@ func Read(r Reader, q *cfs.Query) (*cfs.Answer, error) {
 		t.feed(q, func(cfs.PGID) bool { return true }, a)
 	case cfs.QueryStripes:
 		t.stripes(q, a)
+	case cfs.QueryGroupRows:
+		t.groupRows(q, a)
 	case cfs.QueryFates:
 		a.Kind = t.fates(q.Stripes, a)
 	case cfs.QueryUsage:
@@ -258,7 +260,7 @@ func (qr *querier) stripes(q *cfs.Query, a *cfs.Answer) {
 			qr.Corrupt(k)
 			return false
 		}
-		a.Stripes = append(a.Stripes, cfs.StripeInfo{StripeRef: ref, Len: s.Len, Refs: s.Refs, Live: s.Live})
+		a.Stripes = append(a.Stripes, cfs.StripeInfo{StripeRef: ref, Len: s.Len, Refs: s.Refs, Live: s.Live, Saved: s.Saved})
 		return true
 	})
 }

@@ -78,9 +78,7 @@ func (qr *querier) relocations(q *cfs.Query, p *RestripePolicy, a *cfs.Answer) {
 	if len(leave) == 0 {
 		return
 	}
-	from, end := schema.ExtentKey(q.Ino, uint32(q.Index), q.Off), []byte{schema.PrefixExtent + 1}
-	saved, end := qr.savedRowsIn(leave, from, end)
-	live, end := qr.liveRowsIn(leave, from, end)
+	live, saved := qr.rowsIn(leave, q, a)
 	var n *schema.Inode
 	a.Rows = slices.DeleteFunc(live, func(r cfs.ExtentRow) bool {
 		if n == nil || n.Ino != r.Ino {
@@ -92,17 +90,34 @@ func (qr *querier) relocations(q *cfs.Query, p *RestripePolicy, a *cfs.Answer) {
 		s, ok := qr.stripe(schema.RefOf(&r.Extent))
 		return !ok || leave[r.Extent.PG] != moves && !qr.outlives(s, n, &r.Extent, qr.newestIn(n.Cover()))
 	})
-	for _, r := range saved {
-		if bytes.Compare(schema.ExtentKey(r.Ino, r.Map, r.Extent.End()), end) < 0 {
-			a.Rows = append(a.Rows, r)
-		}
-	}
+	a.Rows = append(a.Rows, saved...)
 	slices.SortFunc(a.Rows, compareRows)
 	a.Rows = qr.affordable(a.Rows, leave, spare)
 	a.Rows = slices.CompactFunc(a.Rows, func(x, y cfs.ExtentRow) bool { return compareRows(x, y) == 0 })
+}
+
+// groupRows answers a cfs.QueryGroupRows.
+func (qr *querier) groupRows(q *cfs.Query, a *cfs.Answer) {
+	groups := map[cfs.PGID]urgency{}
+	for _, id := range q.PGs {
+		groups[id] = moves
+	}
+	live, saved := qr.rowsIn(groups, q, a)
+	a.Rows = append(live, saved...)
+}
+
+// rowsIn returns one page of the extent rows that name the groups, and of the images of such rows.
+// It starts at the position in q, and stores the next one in a.
+func (qr *querier) rowsIn(groups map[cfs.PGID]urgency, q *cfs.Query, a *cfs.Answer) (live, saved []cfs.ExtentRow) {
+	from, end := schema.ExtentKey(q.Ino, uint32(q.Index), q.Off), []byte{schema.PrefixExtent + 1}
+	saved, end = qr.savedRowsIn(groups, from, end)
+	live, end = qr.liveRowsIn(groups, from, end)
 	if a.More = len(end) == schema.ExtentKeyBytes; a.More {
 		a.Next = cfs.Window{Ino: schema.InoAt(end, 1), End: uint64(schema.Uint32(end[9:])), Off: schema.Uint64(end[13:])}
 	}
+	return live, slices.DeleteFunc(saved, func(r cfs.ExtentRow) bool {
+		return bytes.Compare(schema.ExtentKey(r.Ino, r.Map, r.Extent.End()), end) >= 0
+	})
 }
 
 // affordable drops the rows for whose stripes there is no space. A copy takes spare space unless it

@@ -1439,6 +1439,7 @@ type Query struct {
 	Subscription    *Subscription          `protobuf:"bytes,39,opt,name=subscription,proto3" json:"subscription,omitempty"`
 	Queued          bool                   `protobuf:"varint,40,opt,name=queued,proto3" json:"queued,omitempty"`
 	Passive         bool                   `protobuf:"varint,41,opt,name=passive,proto3" json:"passive,omitempty"`
+	Pgs             []uint32               `protobuf:"varint,42,rep,packed,name=pgs,proto3" json:"pgs,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1760,6 +1761,13 @@ func (x *Query) GetPassive() bool {
 	return false
 }
 
+func (x *Query) GetPgs() []uint32 {
+	if x != nil {
+		return x.Pgs
+	}
+	return nil
+}
+
 type Scan struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          uint32                 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"`
@@ -1946,6 +1954,7 @@ type StripeInfo struct {
 	Len           uint32                 `protobuf:"varint,2,opt,name=len,proto3" json:"len,omitempty"`
 	Refs          uint32                 `protobuf:"varint,3,opt,name=refs,proto3" json:"refs,omitempty"`
 	Live          uint64                 `protobuf:"varint,4,opt,name=live,proto3" json:"live,omitempty"`
+	Saved         uint32                 `protobuf:"varint,5,opt,name=saved,proto3" json:"saved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2004,6 +2013,13 @@ func (x *StripeInfo) GetRefs() uint32 {
 func (x *StripeInfo) GetLive() uint64 {
 	if x != nil {
 		return x.Live
+	}
+	return 0
+}
+
+func (x *StripeInfo) GetSaved() uint32 {
+	if x != nil {
+		return x.Saved
 	}
 	return 0
 }
@@ -9281,6 +9297,7 @@ type InspectReply struct {
 	ReplicaDamage     string                 `protobuf:"bytes,12,opt,name=replica_damage,json=replicaDamage,proto3" json:"replica_damage,omitempty"`          // why its replica has to be rebuilt
 	FaultInjection    bool                   `protobuf:"varint,13,opt,name=fault_injection,json=faultInjection,proto3" json:"fault_injection,omitempty"`      // it obeys CLAUDEFS_FAULT_DIR
 	Vanished          []*Part                `protobuf:"bytes,14,rep,name=vanished,proto3" json:"vanished,omitempty"`                                         // as of its copy of the roster
+	HostName          []byte                 `protobuf:"bytes,15,opt,name=host_name,json=hostName,proto3" json:"host_name,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -9409,6 +9426,13 @@ func (x *InspectReply) GetFaultInjection() bool {
 func (x *InspectReply) GetVanished() []*Part {
 	if x != nil {
 		return x.Vanished
+	}
+	return nil
+}
+
+func (x *InspectReply) GetHostName() []byte {
+	if x != nil {
+		return x.HostName
 	}
 	return nil
 }
@@ -11129,7 +11153,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06failed\x18\x02 \x01(\rR\x06failed\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12/\n" +
 	"\aresults\x18\x04 \x03(\v2\x15.claudefs.wire.ResultR\aresults\x12\x16\n" +
-	"\x06leased\x18\x05 \x01(\bR\x06leased\"\xf3\b\n" +
+	"\x06leased\x18\x05 \x01(\bR\x06leased\"\x85\t\n" +
 	"\x05Query\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x10\n" +
@@ -11178,7 +11202,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04scan\x18& \x01(\v2\x13.claudefs.wire.ScanR\x04scan\x12?\n" +
 	"\fsubscription\x18' \x01(\v2\x1b.claudefs.wire.SubscriptionR\fsubscription\x12\x16\n" +
 	"\x06queued\x18( \x01(\bR\x06queued\x12\x18\n" +
-	"\apassive\x18) \x01(\bR\apassive\"D\n" +
+	"\apassive\x18) \x01(\bR\apassive\x12\x10\n" +
+	"\x03pgs\x18* \x03(\rR\x03pgs\"D\n" +
 	"\x04Scan\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\x04R\x04done\x12\x14\n" +
@@ -11190,13 +11215,14 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\tStripeRef\x12\x0e\n" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12%\n" +
 	"\x0estripe_session\x18\x02 \x01(\x04R\rstripeSession\x12%\n" +
-	"\x0estripe_counter\x18\x03 \x01(\x04R\rstripeCounter\"r\n" +
+	"\x0estripe_counter\x18\x03 \x01(\x04R\rstripeCounter\"\x88\x01\n" +
 	"\n" +
 	"StripeInfo\x12*\n" +
 	"\x03ref\x18\x01 \x01(\v2\x18.claudefs.wire.StripeRefR\x03ref\x12\x10\n" +
 	"\x03len\x18\x02 \x01(\rR\x03len\x12\x12\n" +
 	"\x04refs\x18\x03 \x01(\rR\x04refs\x12\x12\n" +
-	"\x04live\x18\x04 \x01(\x04R\x04live\">\n" +
+	"\x04live\x18\x04 \x01(\x04R\x04live\x12\x14\n" +
+	"\x05saved\x18\x05 \x01(\rR\x05saved\">\n" +
 	"\x06Window\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x06R\x03ino\x12\x10\n" +
 	"\x03off\x18\x02 \x01(\x04R\x03off\x12\x10\n" +
@@ -11894,7 +11920,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\x06R\x02id\x12\x17\n" +
 	"\afrom_ns\x18\x04 \x01(\x12R\x06fromNs\x12\x13\n" +
-	"\x05to_ns\x18\x05 \x01(\x12R\x04toNs\"\xd5\x04\n" +
+	"\x05to_ns\x18\x05 \x01(\x12R\x04toNs\"\xf2\x04\n" +
 	"\fInspectReply\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\rR\x06nodeId\x123\n" +
 	"\adevices\x18\x02 \x03(\v2\x19.claudefs.wire.DeviceInfoR\adevices\x12)\n" +
@@ -11910,7 +11936,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x11metadata_disk_low\x18\v \x01(\bR\x0fmetadataDiskLow\x12%\n" +
 	"\x0ereplica_damage\x18\f \x01(\tR\rreplicaDamage\x12'\n" +
 	"\x0ffault_injection\x18\r \x01(\bR\x0efaultInjection\x12/\n" +
-	"\bvanished\x18\x0e \x03(\v2\x13.claudefs.wire.PartR\bvanished\"H\n" +
+	"\bvanished\x18\x0e \x03(\v2\x13.claudefs.wire.PartR\bvanished\x12\x1b\n" +
+	"\thost_name\x18\x0f \x01(\fR\bhostName\"H\n" +
 	"\fFailedDevice\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x14\n" +
