@@ -17,7 +17,7 @@ import (
 const fetchTimeout = 2 * time.Second
 
 // fetch reads a part from the slot's holder. With opts.anyDevice it also tries the target of a
-// backfill.
+// backfill. Its error is then transient if either device may return.
 func (c *Client) fetch(ctx context.Context, g *cfs.PG, id cfs.StripeID, p *part, opts gatherOptions) error {
 	slot := g.Slots[p.shard]
 	attempt := wire.WithStallTimeout(ctx, fetchTimeout)
@@ -25,7 +25,11 @@ func (c *Client) fetch(ctx context.Context, g *cfs.PG, id cfs.StripeID, p *part,
 	if err == nil || !opts.anyDevice || !slot.Filling {
 		return err
 	}
-	return c.fetchFrom(attempt, slot.Device, id, p, false)
+	targetErr := c.fetchFrom(attempt, slot.Device, id, p, false)
+	if targetErr != nil && wire.Transient(err) && !c.maps.Current().isOut(slot.Source) {
+		return err
+	}
+	return targetErr
 }
 
 // partRequest is a request for one part. It is one allocation.
@@ -101,16 +105,21 @@ func (c *Client) complete(attempt context.Context, q *partRequest) error {
 
 // reconstruct computes a part whose fetch failed with cause from K other shards. If fewer respond,
 // it retries for as long as enough may return, and then for ReadTimeout. That includes devices that
-// are marked down, because a node may be unreachable only for the leader.
+// are marked down, because a node may be unreachable only for the leader. If a new map shows that
+// too many devices have failed or are out, it fails at once.
 func (c *Client) reconstruct(ctx context.Context, rd *shardRead, cause error, confirmed bool) error {
 	began := time.Now()
 	deadline := began.Add(c.ReadTimeout)
-	backoff := minBackoff
+	backoff, mapIsNew := minBackoff, false
 	if rd.stripe == nil {
 		newStripeRead(ctx, c, nil).add(rd)
 	}
 	for opts := (gatherOptions{confirmed: confirmed}); ; {
 		err := c.tryReconstruct(rd, rd.part.buf, opts)
+		outlook := recoverable
+		if err != nil {
+			outlook = rd.stripe.outlook(rd)
+		}
 		switch {
 		case err == nil:
 			c.stats.ShardsReconstructed.Add(1)
@@ -121,7 +130,9 @@ func (c *Client) reconstruct(ctx context.Context, rd *shardRead, cause error, co
 			return ctxsync.Error(ctx, "read")
 		case c.ctx.Err() != nil:
 			return cfs.E("read", cfs.Closed, err)
-		case !rd.cacheFill && rd.stripe.mayRecover(rd):
+		case outlook == lost && mapIsNew:
+			return cfs.Errorf("read", cfs.IO, `the data is lost, and "cfs admin lost" lists its files: %v`, errors.Join(cause, err))
+		case !rd.cacheFill && outlook == recoverable:
 			deadline = time.Now().Add(c.ReadTimeout)
 			c.noteStall(began, err)
 		case rd.cacheFill || time.Now().After(deadline):
@@ -131,7 +142,7 @@ func (c *Client) reconstruct(ctx context.Context, rd *shardRead, cause error, co
 		backoff = min(2*backoff, maxBackoff)
 		// Time without a leader does not count: reads then block like every other operation.
 		start := time.Now()
-		c.refreshMap(ctx)
+		mapIsNew = c.maps.Refresh(ctx) == nil // The retry goes ahead either way.
 		deadline = deadline.Add(time.Since(start))
 		if g := c.maps.Current().groups[rd.extent.PG]; g != nil {
 			rd.group = g

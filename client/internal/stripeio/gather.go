@@ -257,23 +257,46 @@ func (s *stripeRead) failuresLocked(rd *shardRead) error {
 	return errors.Join(errs...)
 }
 
-// mayRecover reports whether rd can still succeed once the devices that are down or unreachable
-// return. A shard is lost if its device is out, or is up and does not have it intact.
-func (s *stripeRead) mayRecover(rd *shardRead) bool {
+// outlook says whether a read that has failed can still succeed.
+type outlook uint8
+
+const (
+	recoverable outlook = iota // once the devices that are down or unreachable return
+	damaged                    // only if working devices repair their shards
+	lost                       // only if devices return that have failed or are out
+)
+
+// outlook judges rd by the map, and by the errors of its fetches. A device has failed if it is down,
+// but its server responds with an error.
+func (s *stripeRead) outlook(rd *shardRead) outlook {
 	l := s.c.maps.Current()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	lost, ownLost := 0, false
+	var shards [lost + 1]int
+	own := recoverable
 	for i, slot := range rd.group.Slots {
-		device, p := l.devices[holder(slot)], s.bestPartLocked(i, &rd.r)
+		p, o := s.bestPartLocked(i, &rd.r), recoverable
+		refused := p != nil && p.err != nil && !wire.Transient(p.err)
 		switch {
 		case p != nil && p.state == partReady:
-		case device == nil || device.state == cfs.StateOut,
-			device.state == cfs.StateUp && p != nil && p.err != nil && !wire.Transient(p.err):
-			lost, ownLost = lost+1, ownLost || i == rd.r.Shard
+		case l.isOut(holder(slot)) && (refused || l.isOut(slot.Device)):
+			o = lost
+		case refused && l.devices[holder(slot)].state == cfs.StateDown:
+			o = lost
+		case refused:
+			o = damaged
+		}
+		if shards[o]++; i == rd.r.Shard {
+			own = o
 		}
 	}
-	return !ownLost || lost <= int(rd.group.Geometry.M)
+	switch parity := int(rd.group.Geometry.M); {
+	case own == recoverable || shards[lost]+shards[damaged] <= parity:
+		return recoverable
+	case own == lost && shards[lost] > parity:
+		return lost
+	}
+	return damaged
 }
 
 // candidates returns the shards from which rd may be reconstructed, best first: those on healthy

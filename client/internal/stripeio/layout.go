@@ -100,6 +100,11 @@ func (l *Layout) addr(d cfs.DeviceID) (string, error) {
 	return "", cfs.Errorf("", cfs.Unavailable, "device %v is not in the cluster map", d)
 }
 
+// isOut reports whether a device is out, or is not in the map.
+func (l *Layout) isOut(d cfs.DeviceID) bool {
+	return l.devices[d] == nil || l.devices[d].state == cfs.StateOut
+}
+
 // MapCache holds the newest known cluster map. Its fields must be set before the first Refresh.
 type MapCache struct {
 	// Fetch requests the current map from the leader.
