@@ -7,14 +7,15 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
 )
 
 // ResolveNode returns the ID of the node that text names: by its number, by its address in the
-// cluster map, by the host in that address, or by that host without its domain. It makes no DNS
-// query, and no request for a number. The error is of kind cfs.Usage unless exactly one node
-// matches a name.
+// cluster map, by the host in that address, or by that host without its domain. Otherwise it asks
+// the servers that have IP addresses for their host names, and DNS for those that do not respond.
+// The error is of kind cfs.Usage unless exactly one node matches a name.
 func (c *Client) ResolveNode(ctx context.Context, text string) (cfs.NodeID, error) {
 	name := strings.TrimSpace(text)
 	if id, err := strconv.ParseUint(name, 10, 16); err == nil && id != 0 {
@@ -27,7 +28,30 @@ func (c *Client) ResolveNode(ctx context.Context, text string) (cfs.NodeID, erro
 	if err != nil {
 		return 0, err
 	}
-	return nodeNamed(s.Map.Nodes, name)
+	nodes := slices.DeleteFunc(slices.Clone(s.Map.Nodes), func(n cfs.Node) bool { return !hasName(n, name) })
+	if len(nodes) == 0 {
+		nodes = c.nodesOnHost(ctx, s.Map.Nodes, name)
+	}
+	return onlyNode(nodes, name)
+}
+
+// nodesOnHost returns those nodes with an IP address that run on a host.
+func (c *Client) nodesOnHost(ctx context.Context, all []cfs.Node, name string) (nodes []cfs.Node) {
+	ipOf := func(n cfs.Node) net.IP {
+		host, _, _ := net.SplitHostPort(n.Addr) // A malformed address has no IP address.
+		return net.ParseIP(host)
+	}
+	resolve := sync.OnceValue(func() []net.IP {
+		ips, _ := net.DefaultResolver.LookupIP(ctx, "ip", name) // An unknown name matches no node.
+		return ips
+	})
+	for _, s := range c.conn().Inspect(ctx, slices.DeleteFunc(slices.Clone(all), func(n cfs.Node) bool { return ipOf(n) == nil })...) {
+		host := string(s.Reply.GetHostName())
+		if namesHost(name, host) || host == "" && slices.ContainsFunc(resolve(), ipOf(s.Node).Equal) {
+			nodes = append(nodes, s.Node)
+		}
+	}
+	return nodes
 }
 
 // ServerAddrs returns the addresses of the cluster's servers. It asks only one or two of them, and
@@ -65,27 +89,30 @@ func isHostName(text string) bool {
 	return strings.Trim(text, "+-0123456789") != "" && !strings.ContainsAny(text, "/ ")
 }
 
-// nodeNamed returns the only node with the given name. A short name that is also another node's
-// full host name is ambiguous, because a wrong guess could drain the wrong server.
-func nodeNamed(nodes []cfs.Node, name string) (cfs.NodeID, error) {
-	var id cfs.NodeID
+// hasName reports whether name is a node's address, or names the host in it.
+func hasName(n cfs.Node, name string) bool {
+	host, _, _ := net.SplitHostPort(n.Addr) // A malformed address matches only as a whole.
+	return strings.EqualFold(n.Addr, name) || namesHost(name, host)
+}
+
+// namesHost reports whether name is a host, with or without its domain.
+func namesHost(name, host string) bool {
+	short, _, _ := strings.Cut(host, ".")
+	return strings.EqualFold(host, name) || net.ParseIP(host) == nil && strings.EqualFold(short, name)
+}
+
+// onlyNode returns the only node that has a name. A short name that is also another node's full host
+// name is ambiguous, because a wrong guess could drain the wrong server.
+func onlyNode(nodes []cfs.Node, name string) (cfs.NodeID, error) {
 	var matches []string
 	for _, n := range nodes {
-		host, _, _ := net.SplitHostPort(n.Addr) // A malformed address matches only as a whole.
-		names := []string{n.Addr, host}
-		if net.ParseIP(host) == nil {
-			short, _, _ := strings.Cut(host, ".")
-			names = append(names, short)
-		}
-		if slices.ContainsFunc(names, func(s string) bool { return strings.EqualFold(s, name) }) {
-			id, matches = n.ID, append(matches, fmt.Sprintf("%d (%s)", n.ID, n.Addr))
-		}
+		matches = append(matches, fmt.Sprintf("%d (%s)", n.ID, n.Addr))
 	}
 	switch len(matches) {
 	case 0:
 		return 0, cfs.Errorf("", cfs.Usage, `no node has the host name %q: pass a number or an address from "cfs admin nodes"`, name)
 	case 1:
-		return id, nil
+		return nodes[0].ID, nil
 	}
 	return 0, cfs.Errorf("", cfs.Usage, "%q matches nodes %s: pass the node's number", name, strings.Join(matches, ", "))
 }

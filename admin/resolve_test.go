@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -17,7 +18,7 @@ func TestNodeNamed(t *testing.T) {
 	for name, want := range map[string]cfs.NodeID{
 		"a.west.example": 2, "b": 3, "B.East.Example": 3, "c:9401": 5, "192.0.2.1": 6, "::1": 7,
 	} {
-		if got, err := nodeNamed(nodes, name); got != want || err != nil {
+		if got, err := named(nodes, name); got != want || err != nil {
 			t.Errorf("%s: got node %d, %v; want node %d", name, got, err, want)
 		}
 	}
@@ -28,8 +29,12 @@ func TestNodeNamed(t *testing.T) {
 		"b.west.example": "no node",
 		"192.0.2":        "no node",
 	} {
-		if _, err := nodeNamed(nodes, name); cfs.KindOf(err) != cfs.Usage || !strings.Contains(err.Error(), want) {
+		if _, err := named(nodes, name); cfs.KindOf(err) != cfs.Usage || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want a usage error with %q", name, err, want)
 		}
 	}
+}
+
+func named(nodes []cfs.Node, name string) (cfs.NodeID, error) {
+	return onlyNode(slices.DeleteFunc(slices.Clone(nodes), func(n cfs.Node) bool { return !hasName(n, name) }), name)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/printable"
 	"github.com/claudefs/claudefs/internal/units"
+	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -87,6 +88,7 @@ type Node struct {
 	MaintenanceUntilNS int64 `json:"maintenance_until_ns,omitempty"`
 
 	// These fields are zero if the server is unreachable.
+	HostName string    `json:"host_name,omitempty"`
 	Version  string    `json:"version,omitempty"`
 	MinLevel cfs.Level `json:"min_level,omitempty"`
 	MaxLevel cfs.Level `json:"max_level,omitempty"`
@@ -276,7 +278,7 @@ func newNodes(s *conn.State, servers []conn.Inspection) []Node {
 			ID: n.ID, Addr: n.Addr, State: n.State.String(), Voter: n.Voter, Learner: n.Learner,
 			Leader:  n.ID == cfs.NodeID(s.Reply.LeaderId),
 			Version: v.Version, MinLevel: v.Levels.Min, MaxLevel: v.Levels.Max, FailureDomain: n.Domain,
-			MaintenanceUntilNS: n.MaintenanceUntilNS,
+			MaintenanceUntilNS: n.MaintenanceUntilNS, HostName: pki.MachineName(string(v.Reply.GetHostName())),
 		}
 		if v.Err != nil {
 			node.Error = printable.Error(v.Err)
