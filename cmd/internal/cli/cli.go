@@ -34,6 +34,7 @@ const impatientAfter = time.Second
 // context, prints an error as one line and returns the exit status. A second
 // signal, impatientAfter the first, ends the process at once.
 func Main(root *cobra.Command) int {
+	forbidCoreDumps()
 	ends := []os.Signal{syscall.SIGINT, syscall.SIGTERM}
 	if !signal.Ignored(syscall.SIGHUP) { // by nohup(1)
 		ends = append(ends, syscall.SIGHUP)

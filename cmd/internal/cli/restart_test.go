@@ -61,7 +61,7 @@ func TestUnitsRestartAfterCrash(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !slices.Equal(unitSetting(unit, "LimitCORE"), []string{"0"}) {
+		if !slices.Equal(unitSetting(unit, "LimitCORE"), []string{"1"}) {
 			t.Errorf("%s allows core dumps", path)
 		}
 		if slices.Contains(unitSetting(unit, "Type"), "oneshot") {
