@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
@@ -62,6 +63,9 @@ func (c *Client) freeSpace(ctx context.Context, wait bool) error {
 	defer c.holds.wait(ctx)
 	return c.queue.AwaitAll(ctx)
 }
+
+// NodeAddrs returns the addresses of the servers in the cluster map.
+func (c *Client) NodeAddrs() []string { return slices.Clone(c.maps.Current().Addrs) }
 
 // Servers returns the configured addresses, followed by the others in the cluster map.
 func (c *Client) Servers() []string { return c.conn.Servers() }

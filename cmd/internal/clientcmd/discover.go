@@ -14,7 +14,6 @@ import (
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/identity"
 	"github.com/claudefs/claudefs/internal/durable"
-	"github.com/claudefs/claudefs/internal/hostport"
 	"github.com/claudefs/claudefs/pki"
 )
 
@@ -95,37 +94,44 @@ func isOwn(socket string) bool {
 // enrolledServers returns the recorded servers, or "" unless the identities are of one cluster. It
 // reports whether this command would use one of the identities: a mount needs a client's.
 func (f *Identity) enrolledServers(clusterID string) (servers string, usable bool) {
-	if !f.TLS {
-		return "", false
-	}
-	if f.Dir != "" && pki.Exists(f.Dir) {
-		return readServers(f.Dir), true
-	}
-	root, found := cmp.Or(f.Dir, f.Root, identity.DefaultRoot), ""
-	entries, _ := os.ReadDir(root) // A machine that has not enrolled has no such directory.
-	for _, entry := range entries {
-		dir := filepath.Join(root, entry.Name())
-		cluster := strings.TrimSuffix(strings.TrimSuffix(entry.Name(), "-admin"), "-gateway")
-		switch {
-		case !pki.Exists(dir) || clusterID != "" && cluster != clusterID:
-		case found != "" && found != cluster:
+	found := ""
+	for _, id := range f.identityDirs(clusterID) {
+		if found != "" && found != id.cluster {
 			return "", false
-		default:
-			found, servers = cluster, cmp.Or(servers, readServers(dir))
-			usable = usable || entry.Name() == cluster || f.Admin && entry.Name() == cluster+"-admin"
 		}
+		name := filepath.Base(id.dir)
+		found, servers = id.cluster, cmp.Or(servers, readServers(id.dir))
+		usable = usable || id.dir == f.Dir || name == id.cluster || f.Admin && name == id.cluster+"-admin"
 	}
 	return servers, usable
 }
 
-// readServers returns the servers that an identity directory records, or "".
-func readServers(dir string) string {
-	text, _ := os.ReadFile(filepath.Join(dir, serversFile)) // The file is optional.
-	servers, err := hostport.ParseList(strings.TrimSpace(string(text)), hostport.ServerPort)
-	if err != nil {
-		return ""
+// identityDir is a directory with a certificate. cluster is empty if --identity-dir names it.
+type identityDir struct{ dir, cluster string }
+
+// identityDirs returns the identities that the flags allow. clusterID may be empty.
+func (f *Identity) identityDirs(clusterID string) (dirs []identityDir) {
+	if !f.TLS {
+		return nil
 	}
-	return strings.Join(servers, ",")
+	if f.Dir != "" && pki.Exists(f.Dir) {
+		return []identityDir{{dir: f.Dir}}
+	}
+	root := cmp.Or(f.Dir, f.Root, identity.DefaultRoot)
+	entries, _ := os.ReadDir(root) // A machine that has not enrolled has no such directory.
+	for _, entry := range entries {
+		dir := filepath.Join(root, entry.Name())
+		cluster := strings.TrimSuffix(strings.TrimSuffix(entry.Name(), "-admin"), "-gateway")
+		if pki.Exists(dir) && (clusterID == "" || cluster == clusterID) {
+			dirs = append(dirs, identityDir{dir, cluster})
+		}
+	}
+	return dirs
+}
+
+// readServers returns the servers of an identity directory's enrolment, or "".
+func readServers(dir string) string {
+	return strings.Join(readServerList(filepath.Join(dir, serversFile)), ",")
 }
 
 // recordServers saves the servers for Discover after an enrolment, or if a default identity

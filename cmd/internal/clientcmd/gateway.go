@@ -146,7 +146,7 @@ func (f *Gateway) Run(cmd *cobra.Command, bufferBytes int64, start StartFunc) er
 	if err := checkGatewayRole(store); err != nil {
 		return err
 	}
-	host.Client.TLS = identity.TLS(store)
+	host.Client.TLS, host.Client.Servers = identity.TLS(store), WithKnownServers(store, f.servers)
 	c, stop, err := start(starting, host)
 	if err != nil {
 		return ExplainDial(err)
@@ -155,6 +155,7 @@ func (f *Gateway) Run(cmd *cobra.Command, bufferBytes int64, start StartFunc) er
 		defer scrape.Server{Registry: reg, TLS: c.TLS(), Logger: log.With("part", "metrics")}.Serve(metrics)()
 	}
 	go KeepIdentity(ctx, store, c.Servers, log)
+	go RememberServers(ctx, store, f.servers, c.NodeAddrs, log)
 	go cli.PauseBySignal(ctx, host.Client.Traces.Pause)
 	// The check does not involve the cluster: a restart during an outage would not help.
 	defer cli.NotifyReady(ctx, log, func(context.Context) error { return nil })()

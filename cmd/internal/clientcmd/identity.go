@@ -51,7 +51,7 @@ func (f *Identity) Open(ctx context.Context, servers []string, clusterID string,
 		return nil, nil
 	}
 	locator := identity.Locator{Dir: f.Dir, Root: f.Root, Token: f.Token, Admin: f.Admin, Gateway: f.Gateway, Logger: log}
-	store, err := locator.Open(ctx, servers, clusterID)
+	store, err := locator.Open(ctx, f.withKnownServers(servers, clusterID), clusterID)
 	switch {
 	case err == nil && store != nil:
 		if err := f.recordServers(store.Dir(), servers); err != nil && log != nil {

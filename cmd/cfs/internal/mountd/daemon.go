@@ -124,7 +124,7 @@ func (d *Daemon) connect(ctx context.Context, resume []byte) error {
 	d.reg = prometheus.NewRegistry()
 	o := &d.cfg.Options
 	cl, err := client.New(ctx, d.cfg.Windows.Apply(client.Config{
-		Servers: d.cfg.Servers, ClusterID: d.cfg.ClusterID, TLS: identity.TLS(d.cfg.Store), Resume: resume,
+		Servers: clientcmd.WithKnownServers(d.cfg.Store, d.cfg.Servers), ClusterID: d.cfg.ClusterID, TLS: identity.TLS(d.cfg.Store), Resume: resume,
 		Name: pki.ThisMachine() + ":" + d.point, CacheTTL: d.cfg.CacheTTL, Strict: o.Strict,
 		LazyDirTimes: d.cfg.LazyDirTimes, NoAtime: o.NoAtime || o.ReadOnly, WriteBehind: !d.cfg.SyncNames && !o.Sync && !o.DirSync,
 		NoHedge: d.cfg.NoHedge, BlockThreads: true, RecoveryDir: d.cfg.RecoveryDir,
@@ -142,6 +142,7 @@ func (d *Daemon) connect(ctx context.Context, resume []byte) error {
 	renewing, stop := context.WithCancel(context.WithoutCancel(ctx))
 	d.stopRenewing = stop
 	go clientcmd.KeepIdentity(renewing, d.cfg.Store, cl.Servers, d.log)
+	go clientcmd.RememberServers(renewing, d.cfg.Store, d.cfg.Servers, cl.NodeAddrs, d.log)
 	return nil
 }
 

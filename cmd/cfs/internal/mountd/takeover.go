@@ -16,6 +16,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
 	"github.com/claudefs/claudefs/fuse"
 	"github.com/claudefs/claudefs/identity"
 	"github.com/claudefs/claudefs/internal/mountinfo"
@@ -150,7 +151,7 @@ func (d *Daemon) probeCluster(ctx context.Context) (map[string]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, d.cfg.Timeout)
 	defer cancel()
 	cl, err := client.New(ctx, client.Config{
-		Servers: d.cfg.Servers, ClusterID: d.cfg.ClusterID, TLS: identity.TLS(d.cfg.Store),
+		Servers: clientcmd.WithKnownServers(d.cfg.Store, d.cfg.Servers), ClusterID: d.cfg.ClusterID, TLS: identity.TLS(d.cfg.Store),
 		Name: pki.ThisMachine() + ":takeover", Logger: d.log.With("part", "client"),
 	})
 	if err != nil {
