@@ -49,6 +49,10 @@ type Health struct {
 	DoubtfulGroups   int    `json:"doubtful_groups"` // readable only as far as backfill has got
 	DoubtfulBytes    uint64 `json:"doubtful_bytes"`
 	FillingSlots     int    `json:"filling_slots"`
+	// The lost groups are those of the unreadable ones that depend on devices which have failed or are
+	// out. [Client.Lost] lists their files.
+	LostGroups int    `json:"lost_groups"`
+	LostBytes  uint64 `json:"lost_bytes"`
 }
 
 // Reason is a problem or a warning.
@@ -83,7 +87,8 @@ func (h *Health) warn(step, format string, args ...any) {
 func (v *survey) health() Health {
 	h := Health{State: Healthy, Problems: []string{}, Warnings: []string{}, Reasons: []Reason{}}
 	h.checkLeader(v)
-	h.checkGroups(v.State)
+	h.checkLoss(v)
+	h.checkGroups(v)
 	h.checkWrites(v.State)
 	inOutage := h.checkOutages(v)
 	h.limit("nodes", func() { h.checkNodes(v, inOutage) })
@@ -156,9 +161,9 @@ func countSlots(s *conn.State, g *cfs.PG) (lost, partial, filling int) {
 	return lost, partial, filling
 }
 
-// checkGroups reports data with unavailable shards.
-func (h *Health) checkGroups(s *conn.State) {
-	fillingGroups := 0
+// checkGroups reports data with unavailable shards, unless checkLoss has.
+func (h *Health) checkGroups(v *survey) {
+	s, fillingGroups := v.State, 0
 	for _, g := range s.Map.Groups {
 		use := s.Usage[g.ID]
 		if use.Stripes == 0 {
@@ -169,6 +174,7 @@ func (h *Health) checkGroups(s *conn.State) {
 			fillingGroups++
 		}
 		switch data := dataBytes(&g, use); {
+		case v.loss.includes(g.ID):
 		case lost > int(g.Geometry.M):
 			h.UnreadableGroups, h.UnreadableBytes = h.UnreadableGroups+1, h.UnreadableBytes+data
 		case lost+partial > int(g.Geometry.M):
@@ -183,7 +189,7 @@ func (h *Health) checkGroups(s *conn.State) {
 			h.follows(losesDevices(s))
 		}
 	}
-	report(Critical, h.UnreadableGroups, h.UnreadableBytes, stepUnreadable, "cannot be read: too many devices are unavailable")
+	report(Critical, h.UnreadableGroups-h.LostGroups, h.UnreadableBytes-h.LostBytes, stepUnreadable, "cannot be read: too many devices are unavailable")
 	report(Degraded, h.DoubtfulGroups, h.DoubtfulBytes, stepUnreadable, "may not be readable until its rebuild completes")
 	report(Degraded, h.ReducedGroups, h.ReducedBytes, stepReduced, "has reduced redundancy")
 	if fillingGroups > 0 {

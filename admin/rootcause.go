@@ -65,8 +65,11 @@ func (h *Health) putCausesFirst() {
 // unlessNeeded returns step, which may advise to give up hardware, unless some data depends on
 // hardware that is down. checkGroups must have run.
 func (h *Health) unlessNeeded(step string) string {
-	if h.UnreadableGroups+h.DoubtfulGroups > 0 {
+	switch {
+	case h.UnreadableGroups+h.DoubtfulGroups > h.LostGroups:
 		return stepUnreadable
+	case h.LostGroups > 0:
+		return stepLostFiles
 	}
 	return step
 }

@@ -13,6 +13,7 @@ import (
 type survey struct {
 	*conn.State
 	servers        []conn.Inspection
+	loss           dataLoss
 	consumers      []Consumer
 	consumersErr   error
 	replication    *ReplicationStatus // nil unless the site is or has been paired
@@ -47,6 +48,7 @@ func (c *Client) survey(ctx context.Context) (*survey, error) {
 	} else {
 		v.markUnreachableDown()
 	}
+	v.loss = c.findLoss(ctx, v)
 	if ctx.Err() != nil { // The failures say nothing about the cluster.
 		return nil, cfs.ContextError(ctx, "")
 	}

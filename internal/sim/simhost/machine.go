@@ -67,6 +67,13 @@ func (m *Machine) RemoveDevice(path string) {
 	delete(m.disks.devices, path)
 }
 
+// ReturnDevice attaches a disk that RemoveDevice has detached.
+func (m *Machine) ReturnDevice(path string, d *sim.Disk) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.disks.devices[path] = d
+}
+
 // Device returns the disk at a path. A crash replaces it.
 func (m *Machine) Device(path string) *sim.Disk {
 	m.mu.Lock()

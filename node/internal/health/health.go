@@ -129,6 +129,7 @@ func (e exporter) health(s *admin.Status) {
 	}
 	e.gauge("degraded_bytes", "File data with unavailable shards, apart from unreadable data.", h.ReducedBytes+h.DoubtfulBytes)
 	e.gauge("unreadable_bytes", "File data with too many unavailable shards to be read.", h.UnreadableBytes)
+	e.gauge("lost_bytes", "The part of that which depends on devices that have failed or are out.", h.LostBytes)
 }
 
 func (e exporter) members(s *admin.Status) {

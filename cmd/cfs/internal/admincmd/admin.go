@@ -43,7 +43,7 @@ func newCommand(config admin.Config) *cobra.Command {
 	cmd := &cobra.Command{Use: "admin", Short: "inspect and manage a cluster"}
 	f := addAdminFlags(cmd, config)
 	cmd.AddCommand(f.statusCommands()...)
-	cmd.AddCommand(f.deviceCommand(), f.voterCommand(), f.nodeCommand(), f.jobCommand(), f.scrubCommand(), f.fsckCommand(), f.upgradeCommand(), f.redundancyCommand())
+	cmd.AddCommand(f.deviceCommand(), f.voterCommand(), f.nodeCommand(), f.jobCommand(), f.scrubCommand(), f.fsckCommand(), f.lostCommand(), f.upgradeCommand(), f.redundancyCommand())
 	cmd.AddCommand(f.volumeCommand(), f.snapshotCommand(), f.scanCommand(), f.replicationCommand(), f.sharedWritesCommand())
 	cmd.AddCommand(f.sessionsCommand(), f.sessionCommand(), f.topCommand(), f.traceCommand(), f.journalCommand(), f.backupCommand())
 	cmd.AddCommand(f.eventsCommand(), f.forgetCommand(), f.bundleCommand())
@@ -67,6 +67,7 @@ func addAdminFlags(cmd *cobra.Command, config admin.Config) *adminFlags {
 // openIdentity validates the shared flags. It returns the servers, and the identity for their
 // cluster, which is nil for plain text.
 func (f *adminFlags) openIdentity(ctx context.Context) ([]string, *pki.Store, error) {
+	discovered := cli.IsOpen(f.server) // Otherwise the caller wants to hear from those servers.
 	if err := f.identity.Discover(f.server, ""); err != nil {
 		return nil, nil, err
 	}
@@ -82,6 +83,9 @@ func (f *adminFlags) openIdentity(ctx context.Context) ([]string, *pki.Store, er
 	ctx, cancel := context.WithTimeout(ctx, f.config.Timeout)
 	defer cancel()
 	store, err := f.identity.Open(ctx, servers, "", slog.New(slog.DiscardHandler))
+	if discovered {
+		servers = clientcmd.WithKnownServers(store, servers)
+	}
 	return servers, store, err
 }
 
