@@ -67,5 +67,8 @@ func TestFileBackupRestoresLostFiles(t *testing.T) {
 
 	adviceOf(t, c, cfsadmin.Healthy, "")
 	harness.WantText(t, harness.Admin(t, c, "lost"), "Lost: 0 live files, and 0 files in snapshots")
-	wantSameTree(t, reference, harness.Mount(t, c, "new").Point+"/p")
+	restored := harness.Mount(t, c, "new").Point + "/p"
+	// Replacing a file changes the time of its directory.
+	harness.Shell(t, reference, fmt.Sprintf("touch -r %s . && touch -r %[1]s/d d", restored))
+	wantSameTree(t, reference, restored)
 }
