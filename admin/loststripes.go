@@ -13,8 +13,8 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// A device is gone if it has failed or is out. A stripe is lost if fewer than K of its shards are on
-// other devices. Nothing records a loss, so it ends as soon as enough devices return.
+// A device is gone if it has failed or is out. A stripe is lost if fewer than K of its shards are
+// on other devices. Nothing records a loss, so it ends as soon as enough devices return.
 
 // lossyGroup is a placement group that may have lost stripes.
 type lossyGroup struct {

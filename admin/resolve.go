@@ -101,8 +101,8 @@ func namesHost(name, host string) bool {
 	return strings.EqualFold(host, name) || net.ParseIP(host) == nil && strings.EqualFold(short, name)
 }
 
-// onlyNode returns the only node that has a name. A short name that is also another node's full host
-// name is ambiguous, because a wrong guess could drain the wrong server.
+// onlyNode returns the only node that has a name. A short name that is also another node's full
+// host name is ambiguous, because a wrong guess could drain the wrong server.
 func onlyNode(nodes []cfs.Node, name string) (cfs.NodeID, error) {
 	var matches []string
 	for _, n := range nodes {

@@ -6,20 +6,21 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/twogen"
 )
 
-// maxCachedPaths bounds each generation of the directories whose paths a tree remembers.
+// maxCachedPaths bounds the directories whose paths a tree remembers.
 const maxCachedPaths = 64 << 10
 
 // tree finds the paths of inodes, in the live tree or in a snapshot.
 type tree struct {
 	c        *Client
 	snapshot *Snapshot // nil for the live tree
-	dirs     twogen.Map[cfs.Ino, string]
+	dirs     map[cfs.Ino]string
 }
 
-func newTree(c *Client, s *Snapshot) *tree { return &tree{c: c, snapshot: s} }
+func newTree(c *Client, s *Snapshot) *tree {
+	return &tree{c: c, snapshot: s, dirs: map[cfs.Ino]string{}}
+}
 
 // snapshotPath returns "" for the live tree.
 func (t *tree) snapshotPath() string {
@@ -68,7 +69,7 @@ func (t *tree) paths(ctx context.Context, n *cfs.ScannedInode) (paths []string, 
 // dirPath returns "" if the directory has been removed. below has the directories that wait for
 // this one, among which concurrent renames could lead back.
 func (t *tree) dirPath(ctx context.Context, dir cfs.Ino, below []cfs.Ino) (string, error) {
-	switch known, ok := t.dirs.Get(dir, maxCachedPaths); {
+	switch known, ok := t.dirs[dir]; {
 	case ok:
 		return known, nil
 	case t.snapshot == nil && dir == cfs.RootIno:
@@ -87,6 +88,9 @@ func (t *tree) dirPath(ctx context.Context, dir cfs.Ino, below []cfs.Ino) (strin
 	if parent == "" {
 		return "", err
 	}
-	t.dirs.Put(dir, path.Join(parent, link.Name), maxCachedPaths)
-	return path.Join(parent, link.Name), nil
+	if len(t.dirs) >= maxCachedPaths {
+		clear(t.dirs)
+	}
+	t.dirs[dir] = path.Join(parent, link.Name)
+	return t.dirs[dir], nil
 }

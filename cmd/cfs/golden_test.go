@@ -43,6 +43,7 @@ func TestGolden(t *testing.T) {
 			"admin devices":           object{"devices": []admin.Device{}},
 			"admin enrol":             enrolled,
 			"admin fsck":              fsck.Report{},
+			"admin lost":              object{"files": []admin.LostFile{}},
 			"admin events":            admin.Events{},
 			"admin forget":            text,
 			"admin groups":            object{"groups": []admin.Group{}},

@@ -266,8 +266,8 @@ const (
 	lost                       // only if devices return that have failed or are out
 )
 
-// outlook judges rd by the map, and by the errors of its fetches. A device has failed if it is down,
-// but its server responds with an error.
+// outlook judges rd by the map, and by the errors of its fetches. A device has failed if it is
+// down, but its server responds with an error.
 func (s *stripeRead) outlook(rd *shardRead) outlook {
 	l := s.c.maps.Current()
 	s.mu.Lock()
