@@ -66,7 +66,9 @@ func withLoops(t *testing.T, cfg Config, test func(*testing.T, *testLoop)) {
 				})
 			}
 			defer l.batch.Close()
-			l.reads, l.gets = nil, 0
+			l.reads, l.hedging.vectors.n = nil, 0 // Samples must not change the delay.
+			l.gets.Store(0)
+			l.SetHedgeDelay(time.Hour)
 			test(t, l)
 		})
 	}
@@ -116,8 +118,8 @@ func TestBatchSharesRequests(t *testing.T) {
 				}
 				l.add(shardBytes-5000, MaxBatchedRead) // in two shards
 				l.runUntil(0)
-				if l.wantFilled(); l.gets != 3 {
-					t.Errorf("%d requests, want 3", l.gets)
+				if l.wantFilled(); l.gets.Load() != 3 {
+					t.Errorf("%d requests, want 3", l.gets.Load())
 				}
 			})
 		})
@@ -127,7 +129,9 @@ func TestBatchSharesRequests(t *testing.T) {
 func TestBatchGivesUpOnlyFailedReads(t *testing.T) {
 	withLoops(t, Config{}, func(t *testing.T, l *testLoop) {
 		l.remove(1)
+		l.mu.Lock()
 		l.shards[1][2].data[0] ^= 1
+		l.mu.Unlock()
 		l.add(0, 100)
 		missing, corrupt, partly := l.add(shardBytes, 100), l.add(2*shardBytes, 100), l.add(shardBytes-50, 100)
 		l.add(3*shardBytes, 100)
@@ -140,7 +144,7 @@ func TestBatchGivesUpOnlyFailedReads(t *testing.T) {
 
 func TestBatchAvoidsOldServer(t *testing.T) {
 	withLoops(t, Config{}, func(t *testing.T, l *testLoop) {
-		l.old = true
+		l.old.Store(true)
 		l.add(0, 100)
 		ignored := l.add(2*cfs.BlockSize, 100)
 		l.runUntil(0)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -26,8 +27,9 @@ type fixture struct {
 	shards  map[uint64]map[uint32]storedShard // by stripe counter and shard
 	blocked map[uint32]chan struct{}          // fetches of the shard wait until the channel is closed
 	fetches map[uint32]int
-	gets    int  // requests
-	old     bool // it ignores further ranges of a get
+
+	gets atomic.Int32 // requests
+	old  atomic.Bool  // it ignores further ranges of a get
 }
 
 type storedShard struct{ data, crcs []byte }
@@ -103,11 +105,7 @@ func (f *fixture) Serve(ctx context.Context, r *wire.Request) (wire.Response, er
 }
 
 func (f *fixture) get(ctx context.Context, m *wirepb.GetShard) (wire.Response, error) {
-	f.mu.Lock()
-	f.gets++
-	single := f.old || len(m.More) == 0
-	f.mu.Unlock()
-	if single {
+	if f.gets.Add(1); f.old.Load() || len(m.More) == 0 {
 		return f.getShard(ctx, m)
 	}
 	ranges, reply := []*wirepb.GetShard{m}, &wirepb.GetShardReply{}
