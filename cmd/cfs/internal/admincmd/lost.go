@@ -29,7 +29,7 @@ const maxShownRanges = 8
 
 // lostCommand returns "cfs admin lost".
 func (f *adminFlags) lostCommand() *cobra.Command {
-	cmd := f.command("lost", "list the files whose data is lost", 0, func(r *adminRun) error {
+	cmd := f.command("lost", "list the lost files, to restore or delete them", 0, func(r *adminRun) error {
 		if !r.JSON {
 			return printLost(r.Stdout, r.Lost(r.ctx))
 		}
