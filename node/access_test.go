@@ -258,6 +258,7 @@ const accessTable = `
 	query relocations       ----AS--
 	query grants            ----AS--
 	query ownerquotas       --CGASWR
+	query grouprows         ----AS--
 	query inodes            --CGASWR
 
 	op open_session         --CGASWR
