@@ -116,11 +116,11 @@ type ReadLoop interface {
 	Wake(token uint32)
 	// Watch makes the loop call ReadBatch.Handle with a token once, when the socket is readable.
 	Watch(socket int, token uint32)
-	// Done returns a read that the batch has filled or given up.
+	// Done returns a read that the batch has filled or abandoned.
 	Done(tag uint32)
 }
 
-// ReadBatch fetches the data of many PendingReads with one request to each server. It gives up a
+// ReadBatch fetches the data of many PendingReads with one request to each server. It abandons a
 // read whose fetch fails or is late, and Finish then repeats it. None of its methods blocks.
 type ReadBatch struct{ batch *stripeio.Batch }
 
@@ -139,5 +139,5 @@ func (b ReadBatch) Send() { b.batch.Send() }
 // Handle handles the event of a token that the batch has given to its loop.
 func (b ReadBatch) Handle(token uint32) { b.batch.Handle(token) }
 
-// Close gives up all reads, without calling Done.
+// Close abandons all reads, without calling Done.
 func (b ReadBatch) Close() { b.batch.Close() }

@@ -177,7 +177,7 @@ func (b *Batch) Handle(token uint32) {
 	b.c.vectors.Put(v)
 }
 
-// deliver fills the parts that an ended vector has fetched, and gives up the others.
+// deliver fills the parts that an ended vector has fetched, and fails the others.
 func (b *Batch) deliver(v *vector) {
 	c, now := b.c, time.Now()
 	served, old := v.served()
@@ -233,7 +233,7 @@ func (b *Batch) endPart(v *vector, p *batchPart, now time.Time, filled bool) {
 	}
 }
 
-// expire gives up the parts of late vectors. Read then fetches each part alone, so that only those
+// expire ends the Requests of late vectors. Read then fetches each part alone, so that only those
 // on a slow device wait or are hedged. The hedge budget pays for the second fetch.
 func (b *Batch) expire() {
 	now := time.Now()

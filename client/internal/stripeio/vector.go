@@ -16,7 +16,7 @@ import (
 // oldServerRetry is how long a server that has ignored a vector's ranges gets no further vector.
 const oldServerRetry = time.Minute
 
-// vector is one vectored get. It has its own buffer, so its parts can be given up at any time. It
+// vector is one vectored get. It has its own buffer, so its parts can be abandoned at any time. It
 // is the context of its call, to which it supplies a trace ID that all its parts share.
 type vector struct {
 	context.Context
