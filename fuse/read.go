@@ -114,7 +114,11 @@ func (p *pendingRead) findFile(fs *fileSystem) *client.File {
 		if p.reader = fs.snapshot.readers.acquire(ino, nil); p.reader == nil {
 			return nil
 		}
-		return p.reader.file.(*client.File) // A backend with newReadBatch has no others.
+		f, ok := p.reader.file.(*client.File)
+		if !ok { // A mount option may wrap the client's files.
+			fs.snapshot.readers.release(ino, p.reader, false)
+		}
+		return f
 	}
 	h, err := fs.handle(p.in.Fh)
 	if err != nil || h.pass.UsesCache() || fs.mustEvictPages(h) {
