@@ -53,9 +53,11 @@ const (
 	// LevelDelegations adds the version of a file's content, lock leases, exclusive leases on existing
 	// files, and queued links.
 	LevelDelegations
+	// LevelMutes adds the mutes of health checks.
+	LevelMutes
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelDelegations
+	MaxLevel = LevelMutes
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.
