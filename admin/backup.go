@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/backup"
+	"github.com/claudefs/claudefs/internal/healthcheck"
 	"github.com/claudefs/claudefs/internal/printable"
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/wire"
@@ -118,7 +119,7 @@ func (c *Client) RemoveBackup(ctx context.Context, id uint64) error {
 func (h *Health) checkBackups(v *survey) {
 	for _, server := range v.servers {
 		if text := server.Reply.GetBackupError(); text != "" {
-			h.problem(Degraded, stepBackups, "scheduled backups are failing on node %d: %s", server.Node.ID, printable.Error(errors.New(text)))
+			h.report(healthcheck.MetadataBackupFailing, "scheduled backups are failing on node %d: %s", server.Node.ID, printable.Error(errors.New(text)))
 		}
 	}
 }

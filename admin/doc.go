@@ -14,7 +14,8 @@
 // # Operations
 //
 //   - Monitoring: [Client.Status], [Client.Jobs], [Client.Sessions], [Client.Top], [Client.Traces],
-//     [Client.MeasureActivity], [Client.ListEvents], [Client.Diagnostics].
+//     [Client.MeasureActivity], [Client.ListEvents], [Client.Diagnostics], [Health.Checks],
+//     [Client.Mute].
 //   - Devices: [Client.AddDevice], [Client.RemoveDevice], [Client.ReplaceDevice], [Client.Scrub].
 //     A job moves a device's shards; see [Client.PauseJob] and the methods next to it.
 //   - Membership: [Client.AddVoter], [Client.RemoveVoter], [Client.DrainNode], [Client.RemoveNode].

@@ -7,17 +7,12 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/backup"
+	"github.com/claudefs/claudefs/internal/healthcheck"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-const (
-	// maxFileBackupAge is the age from which Health warns. The packaged alert has the same.
-	maxFileBackupAge = 48 * time.Hour
-
-	stepNoFileBackup  = `Run "cfs backup create / REPOSITORY", and enable claudefs-backup.timer.`
-	stepOldFileBackup = `Check "journalctl -u claudefs-backup" on the machine that runs the backups.`
-	stepSkipped       = `Repeat "cfs backup create" with a higher --max-holes, or with --exclude. Its output gives the reason for each file.`
-)
+// maxFileBackupAge is the age from which Health warns. The packaged alert has the same.
+const maxFileBackupAge = 48 * time.Hour
 
 // FileBackup describes the last complete run of "cfs backup create".
 type FileBackup struct {
@@ -40,9 +35,9 @@ func (h *Health) checkFileBackup(v *survey) {
 		return
 	}
 	if b.LastNS == 0 {
-		h.warn(stepNoFileBackup, "file data has no backup")
+		h.report(healthcheck.FileBackupOld, "file data has no backup")
 	} else if age := time.Since(time.Unix(0, b.LastNS)); age > maxFileBackupAge {
-		h.warn(stepOldFileBackup, "the last backup of file data is %d days old", int(age.Hours()/24))
+		h.report(healthcheck.FileBackupOld, "the last backup of file data is %d days old", int(age.Hours()/24)).NextStep = action(healthcheck.FileBackupFailed)
 	}
 }
 
@@ -82,19 +77,18 @@ func (c *Client) fileBackupRuns(ctx context.Context, identity cfs.UUID) (backup.
 // checkFileBackupRuns warns of failed backups and of skipped files.
 func (h *Health) checkFileBackupRuns(v *survey) {
 	if err := v.fileBackupsErr; err != nil && !errors.Is(err, cfs.Denied) {
-		h.warn(stepOldFileBackup, "the results of file backups are unknown: %v", err)
+		h.report(healthcheck.StatusIncomplete, "the results of file backups are unknown: %v", err)
 	}
-	warn := func(step string, describe func() (text, summary string)) {
+	warn := func(code healthcheck.Code, describe func() (text, summary string)) {
 		text, summary := describe()
-		h.warn(step, "%s", text)
-		h.Reasons[len(h.Reasons)-1].Summary = summary
+		h.report(code, "%s", text).Summary = summary
 	}
 	for _, r := range v.fileBackups {
 		if r.Failure != "" {
-			warn(stepOldFileBackup, r.DescribeFailure)
+			warn(healthcheck.FileBackupFailed, r.DescribeFailure)
 		}
 		if r.Skipped.Count > 0 {
-			warn(stepSkipped, r.DescribeBackup)
+			warn(healthcheck.FileBackupSkipped, r.DescribeBackup)
 		}
 	}
 }

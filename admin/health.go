@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin/internal/conn"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/healthcheck"
 	"github.com/claudefs/claudefs/internal/layout"
 	"github.com/claudefs/claudefs/internal/printable"
 	"github.com/claudefs/claudefs/internal/units"
@@ -36,10 +37,15 @@ const (
 type Health struct {
 	State    HealthState `json:"state"`
 	Problems []string    `json:"problems"` // the reasons for State
-	Warnings []string    `json:"warnings"` // risks that do not affect State
+	Warnings []string    `json:"warnings"` // risks that do not affect State, unless muted
 	// Reasons repeats the problems and warnings, root causes first, then their consequences. If
-	// there are many of one kind, it has the first few and a count.
+	// there are many of one kind, it has the first few and a count. Muted warnings come last.
 	Reasons []Reason `json:"reasons"`
+	// Failing has the code of every check that fails, muted or not.
+	Failing []string `json:"failing"`
+	// Silenced has the codes whose alerts must not fire, because of a mute or of maintenance.
+	Silenced []string `json:"silenced"`
+	Mutes    []Mute   `json:"mutes"`
 
 	// These fields cover the groups that hold stripes. Bytes are file data, without parity.
 	ReducedGroups    int    `json:"reduced_groups"` // readable, but some shards are unavailable
@@ -57,9 +63,13 @@ type Health struct {
 
 // Reason is a problem or a warning.
 type Reason struct {
+	Code     string `json:"code"`     // of its [Check]
 	Severity string `json:"severity"` // "critical", "degraded" or "warning"
 	Text     string `json:"text"`
 	NextStep string `json:"next_step"` // sentences for people, with commands in double quotes
+	Runbook  string `json:"runbook"`   // a URL
+	Mutable  bool   `json:"mutable"`
+	Muted    bool   `json:"muted,omitempty"`
 	// Consequence is set if an earlier reason explains this one. NextStep is then empty.
 	Consequence bool `json:"consequence,omitempty"`
 	// Path is the directory that Text names in double quotes, if any.
@@ -68,24 +78,40 @@ type Reason struct {
 	Summary string `json:"-"`
 }
 
-// problem records a problem and its next step, and lowers the state to match.
-func (h *Health) problem(state HealthState, step, format string, args ...any) {
-	if h.State != Critical {
-		h.State = state
+// report records the failure of a check, with the table's action as its next step. The caller may
+// change the result until the next report.
+func (h *Health) report(code healthcheck.Code, format string, args ...any) *Reason {
+	check := code.Check()
+	r := Reason{
+		Code: string(code), Severity: string(check.Severity), Text: fmt.Sprintf(format, args...), NextStep: check.Action,
+		Runbook: check.Runbook(), Mutable: check.Mutable(), Muted: h.isMuted(code),
 	}
-	text := fmt.Sprintf(format, args...)
-	h.Problems, h.Reasons = append(h.Problems, text), append(h.Reasons, Reason{Severity: string(state), Text: text, NextStep: step})
+	switch {
+	case r.Muted:
+	case check.Severity == healthcheck.Warning:
+		h.Warnings = append(h.Warnings, r.Text)
+	default:
+		if h.Problems = append(h.Problems, r.Text); h.State != Critical {
+			h.State = HealthState(check.Severity)
+		}
+	}
+	if !slices.Contains(h.Failing, r.Code) {
+		h.Failing = append(h.Failing, r.Code)
+	}
+	h.Reasons = append(h.Reasons, r)
+	return &h.Reasons[len(h.Reasons)-1]
 }
 
-// warn records a risk and its next step.
-func (h *Health) warn(step, format string, args ...any) {
-	text := fmt.Sprintf(format, args...)
-	h.Warnings, h.Reasons = append(h.Warnings, text), append(h.Reasons, Reason{Severity: severityWarning, Text: text, NextStep: step})
-}
-
-// health assesses the cluster. The most serious checks come first.
+// health assesses the cluster.
 func (v *survey) health() Health {
-	h := Health{State: Healthy, Problems: []string{}, Warnings: []string{}, Reasons: []Reason{}}
+	h := v.runChecks()
+	h.Silenced = v.silenced(&h)
+	return h
+}
+
+// runChecks runs the most serious checks first.
+func (v *survey) runChecks() Health {
+	h := Health{State: Healthy, Problems: []string{}, Warnings: []string{}, Reasons: []Reason{}, Failing: []string{}, Mutes: newMutes(v.Reply)}
 	h.checkLeader(v)
 	h.checkLoss(v)
 	h.checkGroups(v)
@@ -115,6 +141,9 @@ func (v *survey) health() Health {
 	h.checkRisks(v.State)
 	h.checkLabels(v)
 	h.checkDomains(v.State)
+	h.checkVersions(v)
+	h.limit("clocks", func() { h.checkClocks(v) })
+	h.limit("grown devices", func() { h.checkGrowth(v) })
 	h.checkFileBackup(v)
 	h.limit("file backups", func() { h.checkFileBackupRuns(v) })
 	h.putCausesFirst()
@@ -127,14 +156,14 @@ func (h *Health) checkLeader(v *survey) {
 	case v.FromLeader:
 		return
 	case v.lacksQuorum():
-		h.problem(Critical, v.stepQuorum(), "no quorum: %d of %d voters reachable, %d required; reads and writes are blocked", up, voters, voters/2+1)
+		h.report(healthcheck.NoQuorum, "no quorum: %d of %d voters reachable, %d required; reads and writes are blocked", up, voters, voters/2+1).NextStep = v.stepQuorum()
 	case v.Reply.LeaderId == 0:
-		h.problem(Critical, stepElection, "no leader: reads and writes are blocked until one is elected")
+		h.report(healthcheck.NoLeader, "no leader: reads and writes are blocked until one is elected")
 	default:
-		h.problem(Degraded, stepElection, "the leader, node %d, is not responding", v.Reply.LeaderId)
+		h.report(healthcheck.LeaderUnresponsive, "the leader, node %d, is not responding", v.Reply.LeaderId)
 		h.follows(v.nodeFailed(cfs.NodeID(v.Reply.LeaderId)))
 	}
-	h.warn("", "this report is based on the last map of node %d, which may be stale", v.Reply.NodeId)
+	h.report(healthcheck.StatusIncomplete, "this report is based on the last map of node %d, which may be stale", v.Reply.NodeId).NextStep = ""
 	h.follows(true)
 }
 
@@ -183,17 +212,18 @@ func (h *Health) checkGroups(v *survey) {
 			h.ReducedGroups, h.ReducedBytes = h.ReducedGroups+1, h.ReducedBytes+data
 		}
 	}
-	report := func(state HealthState, groups int, bytes uint64, step, condition string) {
+	report := func(code healthcheck.Code, groups int, bytes uint64, step, condition string) {
 		if groups > 0 {
-			h.problem(state, step, "%s of data in %s %s", units.Format(bytes), units.Count(groups, "group"), condition)
+			h.report(code, "%s of data in %s %s", units.Format(bytes), units.Count(groups, "group"), condition).NextStep = step
 			h.follows(losesDevices(s))
 		}
 	}
-	report(Critical, h.UnreadableGroups-h.LostGroups, h.UnreadableBytes-h.LostBytes, stepUnreadable, "cannot be read: too many devices are unavailable")
-	report(Degraded, h.DoubtfulGroups, h.DoubtfulBytes, stepUnreadable, "may not be readable until its rebuild completes")
-	report(Degraded, h.ReducedGroups, h.ReducedBytes, stepReduced, "has reduced redundancy")
+	bringBack := action(healthcheck.DataUnreadable)
+	report(healthcheck.DataUnreadable, h.UnreadableGroups-h.LostGroups, h.UnreadableBytes-h.LostBytes, bringBack, "cannot be read: too many devices are unavailable")
+	report(healthcheck.DataReduced, h.DoubtfulGroups, h.DoubtfulBytes, bringBack, "may not be readable until its rebuild completes")
+	report(healthcheck.DataReduced, h.ReducedGroups, h.ReducedBytes, action(healthcheck.DataReduced), "has reduced redundancy")
 	if fillingGroups > 0 {
-		h.problem(Degraded, stepWaitForJob, "backfilling %s in %s", units.Count(h.FillingSlots, "slot"), units.Count(fillingGroups, "group"))
+		h.report(healthcheck.DataMoving, "backfilling %s in %s", units.Count(h.FillingSlots, "slot"), units.Count(fillingGroups, "group"))
 		h.follows(losesDevices(s))
 	}
 }
@@ -213,15 +243,15 @@ func (h *Health) checkWrites(s *conn.State) {
 	total, free := s.Reply.Statfs.GetTotalBytes(), s.Reply.Statfs.GetFreeBytes()
 	switch reason := layout.Blocked(s.Map); {
 	case reason != "":
-		h.problem(Critical, stepBlocked, "writes blocked: %s", reason)
+		h.report(healthcheck.WritesBlocked, "writes blocked: %s", reason)
 		h.follows(losesDevices(s))
 	case isFull(s):
-		h.problem(Critical, stepSpace, "writes blocked: the cluster is full")
+		h.report(healthcheck.ClusterFull, "writes blocked: the cluster is full")
 	case !slices.ContainsFunc(s.Map.Groups, func(g cfs.PG) bool { return g.Writable }):
-		h.problem(Critical, stepBlocked, "writes blocked: no placement group is writable")
+		h.report(healthcheck.WritesBlocked, "writes blocked: no placement group is writable")
 		h.follows(losesDevices(s))
 	case total > 0 && free*100 <= total*(100-warnFullPercent):
-		h.warn(stepSpace, "the cluster is %s full", units.Percent(total-free, total))
+		h.report(healthcheck.ClusterFilling, "the cluster is %s full", units.Percent(total-free, total))
 	}
 }
 
@@ -231,9 +261,9 @@ func (h *Health) checkNodes(v *survey, inOutage map[cfs.NodeID]bool) {
 		switch n := server.Node; {
 		case n.State != cfs.StateUp:
 			current, _ := v.Node(n.ID)
-			h.problem(Degraded, h.unlessNeeded(stepNodeDown(v.State, n)), "node %d is %v", n.ID, current.State)
+			h.report(healthcheck.NodeDown, "node %d is %v", n.ID, current.State).NextStep = h.unlessNeeded(stepNodeDown(v.State, n))
 		case server.Err != nil:
-			h.problem(Degraded, h.unlessNeeded(stepNodeDown(v.State, n)), "node %d is unreachable: %s", n.ID, printable.Error(server.Err))
+			h.report(healthcheck.NodeDown, "node %d is unreachable: %s", n.ID, printable.Error(server.Err)).NextStep = h.unlessNeeded(stepNodeDown(v.State, n))
 		default:
 			continue
 		}
@@ -244,7 +274,7 @@ func (h *Health) checkNodes(v *survey, inOutage map[cfs.NodeID]bool) {
 func (h *Health) checkMaintenance(m *cfs.Map) {
 	for _, n := range m.Nodes {
 		if n.MaintenanceUntilNS != 0 {
-			h.warn(stepEndMaintenance(n.ID), "node %d is in maintenance until %s", n.ID, time.Unix(0, n.MaintenanceUntilNS).UTC().Format(time.RFC3339))
+			h.report(healthcheck.Maintenance, "node %d is in maintenance until %s", n.ID, time.Unix(0, n.MaintenanceUntilNS).UTC().Format(time.RFC3339)).NextStep = stepEndMaintenance(n.ID)
 		}
 	}
 }
@@ -252,17 +282,19 @@ func (h *Health) checkMaintenance(m *cfs.Map) {
 // checkDevices reports the devices' states in the map. An empty device that is out is no problem.
 func (h *Health) checkDevices(v *survey) {
 	s, devices, reports := v.State, sortedDevices(v.Map), deviceReports(v.servers)
+	down, wait := action(healthcheck.DeviceDown), action(healthcheck.DataMoving)
 	for _, c := range []struct {
+		code      healthcheck.Code
 		condition string
 		step      string
 		applies   func(d *cfs.Device) bool
 	}{
-		{"suspect", stepDeviceDown, func(d *cfs.Device) bool { return d.State == cfs.StateSuspect }},
-		{"down", h.unlessNeeded(stepDeviceDown), func(d *cfs.Device) bool { return d.State == cfs.StateDown }},
-		{"out and not yet rebuilt", h.unlessNeeded(stepWaitForJob), func(d *cfs.Device) bool { return d.State == cfs.StateOut && !d.Removed() && s.HoldsData(d.ID) }},
-		{"removed and not yet rebuilt", stepWaitForJob, func(d *cfs.Device) bool { return d.Removed() && s.HoldsData(d.ID) }},
-		{"draining", stepWaitForJob, func(d *cfs.Device) bool { return d.Draining && d.State != cfs.StateOut }},
-		{"full", stepSpace, func(d *cfs.Device) bool { return d.Full && d.State != cfs.StateOut }},
+		{healthcheck.DeviceDown, "suspect", down, func(d *cfs.Device) bool { return d.State == cfs.StateSuspect }},
+		{healthcheck.DeviceDown, "down", h.unlessNeeded(down), func(d *cfs.Device) bool { return d.State == cfs.StateDown }},
+		{healthcheck.DeviceDown, "out and not yet rebuilt", h.unlessNeeded(wait), func(d *cfs.Device) bool { return d.State == cfs.StateOut && !d.Removed() && s.HoldsData(d.ID) }},
+		{healthcheck.DataMoving, "removed and not yet rebuilt", wait, func(d *cfs.Device) bool { return d.Removed() && s.HoldsData(d.ID) }},
+		{healthcheck.DataMoving, "draining", wait, func(d *cfs.Device) bool { return d.Draining && d.State != cfs.StateOut }},
+		{healthcheck.DeviceFull, "full", action(healthcheck.DeviceFull), func(d *cfs.Device) bool { return d.Full && d.State != cfs.StateOut }},
 	} {
 		var ids []string
 		explained := true
@@ -273,11 +305,11 @@ func (h *Health) checkDevices(v *survey) {
 		}
 		switch more := len(ids) - maxNamedDevices; {
 		case len(ids) == 1:
-			h.problem(Degraded, c.step, "device %s is %s", ids[0], c.condition)
+			h.report(c.code, "device %s is %s", ids[0], c.condition).NextStep = c.step
 		case more > 0:
-			h.problem(Degraded, c.step, "devices %s and %d more are %s", strings.Join(ids[:maxNamedDevices], ", "), more, c.condition)
+			h.report(c.code, "devices %s and %d more are %s", strings.Join(ids[:maxNamedDevices], ", "), more, c.condition).NextStep = c.step
 		case len(ids) > 1:
-			h.problem(Degraded, c.step, "devices %s are %s", strings.Join(ids, ", "), c.condition)
+			h.report(c.code, "devices %s are %s", strings.Join(ids, ", "), c.condition).NextStep = c.step
 		default:
 			continue
 		}
@@ -290,10 +322,10 @@ func (h *Health) checkDeviceFailures(s *conn.State, server conn.Inspection) {
 	for _, d := range server.Reply.GetDevices() {
 		id := cfs.DeviceID(d.Id)
 		if known := s.Device(id); d.Failed && known != nil && known.State != cfs.StateOut {
-			h.problem(Degraded, h.unlessNeeded(stepReplace(id)), "device %v has failed (%s)", id, printable.Quote(d.Path))
+			h.report(healthcheck.DeviceFailed, "device %v has failed (%s)", id, printable.Quote(d.Path)).NextStep = h.unlessNeeded(stepReplace(id))
 		}
 		if d.ReclaimStoppedBytes > 0 {
-			h.problem(Degraded, stepReclaim, `reclaim stopped on device %v: %s of shards are unreferenced without a matching delete; see "cfs admin device reclaim --help"`,
+			h.report(healthcheck.ReclaimStopped, `reclaim stopped on device %v: %s of shards are unreferenced without a matching delete; see "cfs admin device reclaim --help"`,
 				id, units.Format(d.ReclaimStoppedBytes))
 		}
 	}
@@ -302,9 +334,9 @@ func (h *Health) checkDeviceFailures(s *conn.State, server conn.Inspection) {
 		served := slices.ContainsFunc(server.Reply.GetDevices(), func(o *wirepb.DeviceInfo) bool { return o.Id == d.Id })
 		switch known := s.Device(id); {
 		case known == nil || served:
-			h.problem(Degraded, stepUnusable, "node %d cannot use %s: %s", server.Node.ID, path, cause)
+			h.report(healthcheck.DeviceFailed, "node %d cannot use %s: %s", server.Node.ID, path, cause)
 		case known.State != cfs.StateOut:
-			h.problem(Degraded, h.unlessNeeded(stepReplace(id)), "device %v has failed (%s): %s", id, path, cause)
+			h.report(healthcheck.DeviceFailed, "device %v has failed (%s): %s", id, path, cause).NextStep = h.unlessNeeded(stepReplace(id))
 		}
 	}
 }
@@ -319,9 +351,9 @@ func (h *Health) checkDamage(s *conn.State, server conn.Inspection) {
 		switch {
 		case d.Unrepaired == 0:
 		case slices.ContainsFunc(s.Map.Groups, onlyCopy):
-			h.problem(Critical, stepLostShards, "device %v has %s without redundancy: that data is unreadable", id, shards)
+			h.report(healthcheck.DataDamaged, "device %v has %s without redundancy: that data is unreadable", id, shards)
 		default:
-			h.problem(Degraded, stepDamage, "device %v has %s that could not be repaired yet", id, shards)
+			h.report(healthcheck.ShardsDamaged, "device %v has %s that could not be repaired yet", id, shards)
 		}
 	}
 }
@@ -329,18 +361,18 @@ func (h *Health) checkDamage(s *conn.State, server conn.Inspection) {
 // checkJournal reports consumers that have lost changes or are about to.
 func (h *Health) checkJournal(v *survey) {
 	if v.consumersErr != nil {
-		h.problem(Degraded, stepLeaderLog, "cannot list the journal consumers: %s", printable.Error(v.consumersErr))
+		h.report(healthcheck.JournalUnknown, "cannot list the journal consumers: %s", printable.Error(v.consumersErr))
 	}
 	for _, c := range v.consumers {
 		switch share := max(float64(c.Behind)/cfs.MaxJournalEntries, float64(c.BehindBytes)/cfs.MaxJournalBytes); {
 		case strings.HasPrefix(c.Name, IndexConsumerPrefix):
 			if c.Lost || share > 0.5 {
-				h.warn(stepIndexStopped, `the index of "cfs mgmt" is not being updated: its journal consumer is %s`, printable.Quote(c.Name))
+				h.report(healthcheck.IndexStopped, `the index of "cfs mgmt" is not being updated: its journal consumer is %s`, printable.Quote(c.Name))
 			}
 		case c.Lost:
-			h.problem(Degraded, stepConsumerLost, "journal consumer %s is lost: the journal dropped changes that it had not read", printable.Quote(c.Name))
+			h.report(healthcheck.JournalConsumerLost, "journal consumer %s is lost: the journal dropped changes that it had not read", printable.Quote(c.Name))
 		case share > 0.5:
-			h.problem(Degraded, stepConsumerLag, "journal consumer %s is behind by %s (%s), %.0f%% of the journal's limit",
+			h.report(healthcheck.JournalConsumerLagging, "journal consumer %s is behind by %s (%s), %.0f%% of the journal's limit",
 				printable.Quote(c.Name), units.Count(c.Behind, "change"), units.Format(c.BehindBytes), 100*share)
 		}
 	}
@@ -350,7 +382,7 @@ func (h *Health) checkJournal(v *survey) {
 func (h *Health) checkRisks(s *conn.State) {
 	target := layout.Target(s.Map)
 	if target.OK() && target.Geometry.M == 0 {
-		h.warn(stepRedundancy, "no redundancy: losing a device loses data")
+		h.report(healthcheck.NoRedundancy, "no redundancy: losing a device loses data")
 	}
 	var weakBytes uint64
 	weakest := target.Protection()
@@ -364,18 +396,18 @@ func (h *Health) checkRisks(s *conn.State) {
 	}
 	switch {
 	case weakBytes > 0 && weakest.Devices == 0:
-		h.warn(stepRestripe, "%s of data has no redundancy until it is restriped", units.Format(weakBytes))
+		h.report(healthcheck.DataUnderprotected, "%s of data has no redundancy until it is restriped", units.Format(weakBytes))
 	case weakBytes > 0:
-		h.warn(stepRestripe, "%s of data survives only the loss of %s until it is restriped", units.Format(weakBytes), weakest)
+		h.report(healthcheck.DataUnderprotected, "%s of data survives only the loss of %s until it is restriped", units.Format(weakBytes), weakest)
 	}
 	voters := slices.DeleteFunc(slices.Clone(s.Map.Nodes), func(n cfs.Node) bool { return !n.Voter })
 	switch len(voters) {
 	case 1:
-		h.warn(stepVoters, "1 voter: the only copy of the metadata is in the data directory of node %d", voters[0].ID)
+		h.report(healthcheck.FewVoters, "1 voter: the only copy of the metadata is in the data directory of node %d", voters[0].ID)
 	case 2:
-		h.warn(stepVoters, `2 voters: losing either one loses quorum, until it returns or you run "cfs server recover"`)
+		h.report(healthcheck.FewVoters, `2 voters: losing either one loses quorum, until it returns or you run "cfs server recover"`)
 	}
 	if s.Map.Settings.ReclaimHeld {
-		h.warn(stepFsck, `reclaim is held after a recovery: unreferenced shards keep their space until you run "cfs admin fsck"`)
+		h.report(healthcheck.ReclaimHeld, `reclaim is held after a recovery: unreferenced shards keep their space until you run "cfs admin fsck"`)
 	}
 }

@@ -6,17 +6,12 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/healthcheck"
 	"github.com/claudefs/claudefs/internal/units"
 )
 
-const (
-	// maxLossRequests bounds what one status spends on finding out whether a live file is lost.
-	maxLossRequests = 256
-
-	stepLostFiles = `If a lost drive can return, bring it back, and the data returns too. Otherwise replace each with "cfs admin device replace DEVICE PATH", ` +
-		`and run "cfs admin lost > FILE". Then delete the files, or run "cfs backup restore REPOSITORY latest --to / --files-from FILE --overwrite".`
-	stepLostCopies = `If no lost drive can return, delete the snapshots that "cfs admin lost" lists. Then take a new metadata backup, and remove the older ones.`
-)
+// maxLossRequests bounds what one status spends on finding out whether a live file is lost.
+const maxLossRequests = 256
 
 // lossLevel says what the lost stripes of a cluster belong to.
 type lossLevel uint8
@@ -67,9 +62,9 @@ func (h *Health) checkLoss(v *survey) {
 	case lostFiles:
 		h.LostGroups, h.LostBytes = groups, bytes
 		h.UnreadableGroups, h.UnreadableBytes = groups, bytes
-		h.problem(Critical, stepLostFiles, "up to %s of data in %s is lost and cannot be read: too many devices have failed or are out",
+		h.report(healthcheck.DataLost, "up to %s of data in %s is lost and cannot be read: too many devices have failed or are out",
 			units.Format(bytes), units.Count(groups, "group"))
 	case lostCopies:
-		h.problem(Degraded, stepLostCopies, "snapshots or metadata backups refer to lost data in %s; no live file does", units.Count(groups, "group"))
+		h.report(healthcheck.SnapshotDataLost, "snapshots or metadata backups refer to lost data in %s; no live file does", units.Count(groups, "group"))
 	}
 }

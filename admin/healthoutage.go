@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/healthcheck"
 	"github.com/claudefs/claudefs/internal/placement"
 	"github.com/claudefs/claudefs/internal/printable"
 	"github.com/claudefs/claudefs/internal/units"
@@ -17,7 +18,7 @@ func (h *Health) checkOutages(v *survey) (explained map[cfs.NodeID]bool) {
 	for _, o := range placement.Outages(v.Map, groupUsage(v.State)) {
 		name := printable.Quote(o.Domain)
 		if len(o.Nodes) > 1 {
-			h.problem(Degraded, h.unlessNeeded(stepDomainDown), "failure domain %s is down: nodes %s", name, joinNodes(o.Nodes))
+			h.report(healthcheck.DomainDown, "failure domain %s is down: nodes %s", name, joinNodes(o.Nodes)).NextStep = h.unlessNeeded(action(healthcheck.DomainDown))
 			for _, id := range o.Nodes {
 				explained[id] = true
 			}
@@ -29,9 +30,9 @@ func (h *Health) checkOutages(v *survey) (explained map[cfs.NodeID]bool) {
 		if o.ExposedBytes > 0 {
 			exposed = fmt.Sprintf("; %s of data has no parity until then", units.Format(o.ExposedBytes))
 		}
-		h.problem(Degraded, h.unlessNeeded(stepContinueRebuild(o.Nodes)),
+		h.report(healthcheck.RebuildWaiting,
 			"the rebuild of %s in failure domain %s is waiting, to leave an eighth of the space free%s",
-			units.Format(o.WaitingBytes), name, exposed)
+			units.Format(o.WaitingBytes), name, exposed).NextStep = h.unlessNeeded(stepContinueRebuild(o.Nodes))
 	}
 	return explained
 }
@@ -41,7 +42,7 @@ func stepContinueRebuild(nodes []cfs.NodeID) string {
 	if len(nodes) > 1 {
 		drain += fmt.Sprintf(" and the same for the other nodes (%s)", joinNodes(nodes[1:]))
 	}
-	return "Bring the domain back, add devices, or delete data. If it is lost permanently, run " + drain +
+	return action(healthcheck.RebuildWaiting) + " If it is lost permanently, run " + drain +
 		". The rebuild then continues, and may fill the cluster."
 }
 

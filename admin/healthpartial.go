@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/healthcheck"
 	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/internal/printable"
 )
@@ -14,20 +15,20 @@ import (
 // checkReplicas reports the voters that are up, but that the cluster cannot count on.
 func (h *Health) checkReplicas(v *survey) {
 	if v.Reply.MetadataFull {
-		h.problem(Critical, stepMetadataSpace, "writes blocked: the metadata disks are full")
+		h.report(healthcheck.MetadataFull, "writes blocked: the metadata disks are full")
 	}
 	for _, server := range v.servers {
 		switch id, r := server.Node.ID, server.Reply; {
 		case server.Node.State != cfs.StateUp || server.Err != nil: // checkNodes reports it.
 		case r.GetReplicaDamage() != "":
-			h.problem(Degraded, stepDamagedReplica, "the metadata replica of node %d is damaged: %s", id, printable.Error(errors.New(r.ReplicaDamage)))
+			h.report(healthcheck.ReplicaDamaged, "the metadata replica of node %d is damaged: %s", id, printable.Error(errors.New(r.ReplicaDamage)))
 		case r.GetMetadataDiskFull():
-			h.problem(Degraded, stepMetadataSpace, "the metadata disk of node %d is full", id)
+			h.report(healthcheck.MetadataDiskFull, "the metadata disk of node %d is full", id)
 			h.follows(v.Reply.MetadataFull)
 		case slices.Contains(v.Reply.StalledVoters, uint32(id)):
-			h.problem(Degraded, stepStalledVoter, "voter %d is not storing the Raft log, and counts as lost", id)
+			h.report(healthcheck.VoterStalled, "voter %d is not storing the Raft log, and counts as lost", id)
 		case r.GetMetadataDiskLow():
-			h.warn(stepMetadataSpace, "the metadata disk of node %d is nearly full", id)
+			h.report(healthcheck.MetadataDiskLow, "the metadata disk of node %d is nearly full", id)
 		}
 	}
 }
@@ -37,7 +38,7 @@ func (h *Health) checkReplicas(v *survey) {
 func (h *Health) checkLinks(v *survey) {
 	up := func(ids []uint32) (nodes []string) {
 		for _, id := range ids {
-			if n, _ := v.Node(cfs.NodeID(id)); n.State == cfs.StateUp {
+			if n, _ := v.Node(cfs.NodeID(id)); n.State == cfs.StateUp && !v.assumedUp[n.ID] {
 				nodes = append(nodes, fmt.Sprint("node ", id))
 			}
 		}
@@ -45,16 +46,16 @@ func (h *Health) checkLinks(v *survey) {
 	}
 	for _, server := range v.servers {
 		if nodes := up(server.Reply.GetUnreachable()); len(nodes) > 0 {
-			h.problem(Degraded, stepLink, "node %d cannot reach %s", server.Node.ID, strings.Join(nodes, ", "))
+			h.report(healthcheck.LinkDown, "node %d cannot reach %s", server.Node.ID, strings.Join(nodes, ", "))
 		}
 	}
 	for _, f := range v.Reply.SessionFaults {
 		client := fmt.Sprintf("client %s (session %d)", printable.Quote(string(f.Name)), f.Session)
 		if nodes := up(f.Unreachable); len(nodes) > 0 {
-			h.warn(stepLink, "%s cannot reach %s", client, strings.Join(nodes, ", "))
+			h.report(healthcheck.ClientLinkDown, "%s cannot reach %s", client, strings.Join(nodes, ", "))
 		}
 		if f.OverdueIno != 0 {
-			h.warn(stepSlowClient(f.Session), "%s is holding up a recall of inode %d", client, f.OverdueIno)
+			h.report(healthcheck.ClientSlow, "%s is holding up a recall of inode %d", client, f.OverdueIno).NextStep = stepSlowClient(f.Session)
 		}
 	}
 }
@@ -63,8 +64,7 @@ func (h *Health) checkLinks(v *survey) {
 func (h *Health) checkLosses(v *survey) {
 	for _, l := range v.Reply.Losses {
 		text, summary := loss.Describe(string(l.Client), l)
-		h.warn(stepLoss, "%s", text)
-		h.Reasons[len(h.Reasons)-1].Summary = summary
+		h.report(healthcheck.ClientLostChanges, "%s", text).Summary = summary
 	}
 }
 
@@ -72,7 +72,7 @@ func (h *Health) checkLosses(v *survey) {
 func (h *Health) checkFaultInjection(v *survey) {
 	for _, server := range v.servers {
 		if server.Reply.GetFaultInjection() {
-			h.warn(stepFaultInjection, "fault injection is enabled on node %d", server.Node.ID)
+			h.report(healthcheck.FaultInjection, "fault injection is enabled on node %d", server.Node.ID)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin/internal/conn"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/healthcheck"
 	"github.com/claudefs/claudefs/internal/placement"
 	"github.com/claudefs/claudefs/internal/printable"
 	"github.com/claudefs/claudefs/internal/units"
@@ -22,7 +23,7 @@ func (h *Health) checkJobSpace(s *conn.State) {
 	}
 	if len(short.Devices) == 1 {
 		id := short.Devices[0]
-		h.problem(Degraded, stepSpace, "the %v of device %v is waiting for %s", s.Job(id).Kind, id, short)
+		h.report(healthcheck.JobNeedsSpace, "the %v of device %v is waiting for %s", s.Job(id).Kind, id, short)
 		return
 	}
 	var ids []string
@@ -32,7 +33,7 @@ func (h *Health) checkJobSpace(s *conn.State) {
 	if len(ids) < len(short.Devices) {
 		ids = append(ids, "...")
 	}
-	h.problem(Degraded, stepSpace, "the jobs of devices %s are waiting for %s", strings.Join(ids, ", "), short)
+	h.report(healthcheck.JobNeedsSpace, "the jobs of devices %s are waiting for %s", strings.Join(ids, ", "), short)
 }
 
 // checkLabels warns of failure domains that the cluster's feature level does not support yet.
@@ -44,7 +45,7 @@ func (h *Health) checkLabels(v *survey) {
 		}
 	}
 	if waiting > 0 && v.Map.Level < cfs.LevelScale {
-		h.warn(stepFinishUpgrade, "--failure-domain, which is set on %s, has no effect until the cluster is at feature level %d",
+		h.report(healthcheck.UpgradeUnfinished, "--failure-domain, which is set on %s, has no effect until the cluster is at feature level %d",
 			units.Count(waiting, "node"), cfs.LevelScale)
 	}
 }
@@ -54,15 +55,15 @@ func (h *Health) checkDomains(s *conn.State) {
 	r := placement.CheckDomains(s.Map, groupUsage(s))
 	parity := int(r.Geometry.M)
 	if r.PerDomain > parity {
-		h.warn(stepDomains, "too few failure domains: one holds %d shards of a %s stripe, which survives the loss of only %d",
+		h.report(healthcheck.FewDomains, "too few failure domains: one holds %d shards of a %s stripe, which survives the loss of only %d",
 			r.PerDomain, r.Geometry, parity)
 		return
 	}
 	if r.Oversized != "" {
-		h.warn(stepDomains, "failure domain %s has more than %d/%d of the capacity: once the others are full, new data will not survive its loss",
+		h.report(healthcheck.FewDomains, "failure domain %s has more than %d/%d of the capacity: once the others are full, new data will not survive its loss",
 			printable.Quote(r.Oversized), parity, r.Geometry.Total())
 	}
 	if r.CrowdedBytes > 0 {
-		h.warn(stepCrowded, "%s of data does not survive the loss of a failure domain until its shards are moved", units.Format(r.CrowdedBytes))
+		h.report(healthcheck.DataUnderprotected, "%s of data does not survive the loss of a failure domain until its shards are moved", units.Format(r.CrowdedBytes)).NextStep = stepCrowded
 	}
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin/internal/conn"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/healthcheck"
 	"github.com/claudefs/claudefs/internal/printable"
 	"github.com/claudefs/claudefs/internal/units"
 )
@@ -35,19 +36,18 @@ func fullVolumes(ctx context.Context, c *conn.Conn) (full []cfs.Volume, err erro
 
 func (h *Health) checkQuotas(v *survey) {
 	if v.volumesErr != nil && cfs.KindOf(v.volumesErr) != cfs.Denied {
-		h.warn(stepLeaderLog, "cannot check the quotas: %s", printable.Error(v.volumesErr))
+		h.report(healthcheck.StatusIncomplete, "cannot check the quotas: %s", printable.Error(v.volumesErr))
 	}
 	for _, volume := range v.fullVolumes[:min(len(v.fullVolumes), maxNamedVolumes)] {
 		check := func(used, quota uint64, limit string) {
 			if nearQuota(used, quota) {
-				h.warn(stepQuota, "volume %q has used %s of its quota of %s", volume.Path, units.Percent(used, quota), limit)
-				h.Reasons[len(h.Reasons)-1].Path = volume.Path
+				h.report(healthcheck.QuotaNear, "volume %q has used %s of its quota of %s", volume.Path, units.Percent(used, quota), limit).Path = volume.Path
 			}
 		}
 		check(volume.Bytes, volume.Quota.Bytes, units.Format(volume.Quota.Bytes))
 		check(volume.Inodes, volume.Quota.Inodes, units.Count(volume.Quota.Inodes, "inode"))
 	}
 	if n := len(v.fullVolumes); n > maxNamedVolumes {
-		h.warn(`See "cfs admin volume list".`, "%d volumes are at or near a quota, and only the first %d are shown", n, maxNamedVolumes)
+		h.report(healthcheck.QuotaNear, "%d volumes are at or near a quota, and only the first %d are shown", n, maxNamedVolumes).NextStep = `See "cfs admin volume list".`
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claudefs/claudefs/internal/healthcheck"
 	"github.com/claudefs/claudefs/internal/printable"
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -189,19 +190,21 @@ func (s *ReplicationStatus) progress() Progress { return Progress{Text: s.String
 func (h *Health) checkReplication(v *survey) {
 	switch s := v.replication; {
 	case v.replicationErr != nil:
-		h.warn(stepLeaderLog, "cannot get the replication status: %s", printable.Error(v.replicationErr))
+		h.report(healthcheck.StatusIncomplete, "cannot get the replication status: %s", printable.Error(v.replicationErr))
 	case s == nil || s.State == ReplicationUnpaired:
 		return
 	case s.Alarm != "":
-		h.problem(Degraded, stepReplication(s), "replication: %s", s.Alarm)
-	case s.State == ReplicationPaused || s.State == ReplicationDisconnected:
-		h.warn(stepReplication(s), "replication with %s is %s", s.Peer, s.State)
+		h.report(healthcheck.ReplicationAlarm, "replication: %s", s.Alarm).NextStep = stepReplication(s)
+	case s.State == ReplicationPaused:
+		h.report(healthcheck.ReplicationPaused, "replication with %s is paused", s.Peer).NextStep = stepReplication(s)
+	case s.State == ReplicationDisconnected:
+		h.report(healthcheck.ReplicationDisconnected, "replication with %s is disconnected", s.Peer).NextStep = stepReplication(s)
 	}
 	_, siteErr := agreedFlag(v.servers, "--site-id", (*wirepb.InspectReply).GetSite)
 	_, targetErr := agreedFlag(v.servers, "--replication-target", (*wirepb.InspectReply).GetReplicationTarget)
 	for _, err := range []error{siteErr, targetErr} {
 		if err != nil {
-			h.warn(stepSiteFlags, "%v", err)
+			h.report(healthcheck.SiteFlagsDiffer, "%v", err)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"github.com/claudefs/claudefs/admin/internal/conn"
+	"github.com/claudefs/claudefs/internal/healthcheck"
 	"github.com/claudefs/claudefs/internal/layout"
 	"github.com/claudefs/claudefs/internal/placement"
 	"github.com/claudefs/claudefs/internal/units"
@@ -28,9 +29,9 @@ func (h *Health) checkRewrites(s *conn.State) {
 		}
 	}
 	if leaving+outdated > 0 && lacksSpareSpace(s) {
-		h.warn(stepSpareSpace, "%s has an old key or layout; %s", units.Format(leaving+outdated), rewritesPaused)
+		h.report(healthcheck.RewriteWaiting, "%s has an old key or layout; %s", units.Format(leaving+outdated), rewritesPaused)
 	}
 	if leaving > 0 && s.Reply.Backups > 0 {
-		h.warn(stepOldBackups, "%s can leave its devices only by being rewritten, and older backups keep it there", units.Format(leaving))
+		h.report(healthcheck.RewriteWaiting, "%s can leave its devices only by being rewritten, and older backups keep it there", units.Format(leaving)).NextStep = stepOldBackups
 	}
 }

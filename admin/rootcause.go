@@ -8,10 +8,11 @@ import (
 
 	"github.com/claudefs/claudefs/admin/internal/conn"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/healthcheck"
 )
 
 // severityWarning is the Reason.Severity of a warning.
-const severityWarning = "warning"
+const severityWarning = string(healthcheck.Warning)
 
 // follows marks the last reason as a consequence, if another reason explains it.
 func (h *Health) follows(explained bool) { h.Reasons[len(h.Reasons)-1].Consequence = explained }
@@ -29,16 +30,17 @@ func (h *Health) limit(topic string, check func()) {
 		return
 	}
 	slices.SortStableFunc(added, causesFirst)
-	first := added[maxReasonsOfAKind]
-	h.Reasons = append(h.Reasons[:from+maxReasonsOfAKind], Reason{
-		Severity: first.Severity, Consequence: first.Consequence, NextStep: stepAllReasons,
-		Text: fmt.Sprintf("%d more reports about %s are not shown", len(added)-maxReasonsOfAKind, topic),
-	})
+	rest := added[maxReasonsOfAKind]
+	rest.Text = fmt.Sprintf("%d more reports about %s are not shown", len(added)-maxReasonsOfAKind, topic)
+	rest.NextStep, rest.Summary = stepAllReasons, ""
+	h.Reasons = append(h.Reasons[:from+maxReasonsOfAKind], rest)
 }
 
 func causesFirst(a, b Reason) int {
 	rank := func(r Reason) int {
 		switch {
+		case r.Muted:
+			return 4
 		case r.Severity == severityWarning:
 			return 3
 		case r.Consequence:
@@ -67,9 +69,9 @@ func (h *Health) putCausesFirst() {
 func (h *Health) unlessNeeded(step string) string {
 	switch {
 	case h.UnreadableGroups+h.DoubtfulGroups > h.LostGroups:
-		return stepUnreadable
+		return action(healthcheck.DataUnreadable)
 	case h.LostGroups > 0:
-		return stepLostFiles
+		return action(healthcheck.DataLost)
 	}
 	return step
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/healthcheck"
 	"github.com/claudefs/claudefs/internal/printable"
 )
 
@@ -226,11 +227,10 @@ func (c *Client) readSchedules(ctx context.Context, dir cfs.Ino) ([]Schedule, er
 func (h *Health) checkSchedules(v *survey) {
 	listed := v.Reply.GetScheduleFailures()
 	for _, f := range listed {
-		h.warn(stepSchedules, "snapshot schedule %q of %q is failing: %s", f.Name, f.Path, printable.Escape(string(f.Reason)))
-		r := &h.Reasons[len(h.Reasons)-1]
+		r := h.report(healthcheck.SnapshotScheduleFailing, "snapshot schedule %q of %q is failing: %s", f.Name, f.Path, printable.Escape(string(f.Reason)))
 		r.Path, r.Summary = string(f.Path), fmt.Sprintf("a snapshot schedule of %q is failing", f.Path)
 	}
 	if total := int(v.Reply.GetFailingSchedules()); total > len(listed) {
-		h.warn(stepSchedules, "%d snapshot schedules are failing, and only the first %d are shown", total, len(listed))
+		h.report(healthcheck.SnapshotScheduleFailing, "%d snapshot schedules are failing, and only the first %d are shown", total, len(listed))
 	}
 }

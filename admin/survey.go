@@ -22,6 +22,8 @@ type survey struct {
 	volumesErr     error
 	fileBackups    backup.FileRuns
 	fileBackupsErr error
+	// assumedUp has the servers that withoutMaintenance has removed from servers.
+	assumedUp map[cfs.NodeID]bool
 }
 
 // survey collects the cluster's state, each server's report and the journal's consumers.

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claudefs/claudefs/internal/healthcheck"
 	"github.com/claudefs/claudefs/internal/printable"
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/wire"
@@ -51,12 +52,12 @@ func (h *Health) checkVanished(parts []VanishedPart) {
 			continue
 		}
 		step := fmt.Sprintf(`Check its log and start it. If it is gone for good, run "cfs admin forget %s".`, name)
-		h.warn(step, "the %s at %s vanished %v ago", printable.Escape(p.Kind), name, max(time.Since(p.Since), 0).Round(time.Second))
+		h.report(healthcheck.ServiceVanished, "the %s at %s vanished %v ago", printable.Escape(p.Kind), name, max(time.Since(p.Since), 0).Round(time.Second)).NextStep = step
 	}
 	if n := len(clients); n > 0 {
 		if n > maxNamedClients {
 			clients = append(clients[:maxNamedClients], "...")
 		}
-		h.warn(stepVanishedClients, "%s vanished in the last hour: %s", units.Count(n, "client"), strings.Join(clients, ", "))
+		h.report(healthcheck.ClientVanished, "%s vanished in the last hour: %s", units.Count(n, "client"), strings.Join(clients, ", "))
 	}
 }

@@ -191,6 +191,9 @@ const (
 	// a directory that contains it. It never fails. If it takes effect, Result.Attr is set, and
 	// Result.DirWas is the file's previous generation.
 	OpAcquireFile
+	// OpSetMute stores the mute of a health check {Name: its code, Value: its state record, or
+	// nothing to remove it}.
+	OpSetMute
 	opKindEnd
 )
 

@@ -116,6 +116,7 @@ var opRules = [opKindEnd]opRule{
 	OpReplay:     {"replay", ByLeader, LevelReplay, RecallsNothing},
 
 	OpAcquireFile: {"acquire_file", BySession, LevelDelegations, RecallsAttr},
+	OpSetMute:     {"set_mute", ByLeader, LevelMutes, RecallsNothing},
 }
 
 func (k OpKind) rule() opRule {

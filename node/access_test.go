@@ -226,6 +226,8 @@ const accessTable = `
 	verb 29                 ----AS--   grant set
 	verb 30                 ----AS--   grant remove
 	verb 31                 ----AS--   client limit set
+	verb 32                 ----AS--   health mute
+	verb 33                 ----AS--   health unmute
 
 	query statfs            -MCGASWR
 	query map               -MCGASWR
@@ -316,6 +318,7 @@ const accessTable = `
 	op set_client_limit     --------
 	op set_owner_quota      --------
 	op checkpoint           --------
+	op set_mute             --------
 	op replay               --------
 	op replicate            -----S--
 	op merge                -----S--

@@ -188,6 +188,7 @@ func (n *Node) inspect() *wirepb.InspectReply {
 	reply := &wirepb.InspectReply{NodeId: uint32(n.cfg.NodeID), Devices: n.store.Inspect(), Fills: n.store.Fills(), BackupError: n.backups.lastFailure()}
 	reply.Site, reply.ReplicationTarget, reply.FailureDomain = n.cfg.siteID(), n.cfg.ReplicationTarget, n.cfg.FailureDomain
 	reply.FaultInjection, reply.HostName = n.cfg.FaultInjection, []byte(pki.ThisMachine())
+	reply.ClockNs = offsetClock{n.cfg.ClockOffset, n.cfg.ClockJump}.Now().UnixNano()
 	reply.ReplicaDamage = n.repair.describe()
 	reply.Vanished = n.observer.roster.Vanished()
 	if bad := n.unreachable.Load(); bad != nil {
@@ -199,6 +200,7 @@ func (n *Node) inspect() *wirepb.InspectReply {
 	for _, info := range reply.Devices {
 		if c := n.devices.find(cfs.DeviceID(info.Id)); c != nil {
 			info.Path, info.SharesMetadataDisk = c.path, n.dir.sharesDisk(c.path)
+			info.GrownBytes = uint64(c.dev.GrownBytes(c.log.Superblock()))
 		}
 	}
 	for _, f := range n.devices.failures() {

@@ -48,7 +48,7 @@ type candidate struct {
 	path     string
 	added    bool // not named by the command line
 	moved    bool // the command line names a path that it had before
-	dev      nvme.Device
+	dev      *nvme.Disk
 	sb       nvme.Superblock
 	bound    atomic.Pointer[cfs.UUID] // see identity
 	blank    bool                     // to be formatted

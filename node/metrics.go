@@ -1,6 +1,12 @@
 package node
 
-import "github.com/prometheus/client_golang/prometheus"
+import (
+	"fmt"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/claudefs/claudefs/cfs"
+)
 
 // nodeMetrics are the figures of the process as a whole, named claudefs_node_*.
 type nodeMetrics struct {
@@ -10,7 +16,7 @@ type nodeMetrics struct {
 	arenaInUse      prometheus.GaugeFunc
 }
 
-func newNodeMetrics(reg prometheus.Registerer, arenaInUse func() float64) *nodeMetrics {
+func newNodeMetrics(reg prometheus.Registerer, id cfs.NodeID, arenaInUse func() float64) *nodeMetrics {
 	m := &nodeMetrics{
 		heartbeats: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "claudefs_node_heartbeats_total", Help: "Heartbeats that the leader acknowledged."}),
@@ -21,7 +27,10 @@ func newNodeMetrics(reg prometheus.Registerer, arenaInUse func() float64) *nodeM
 		arenaInUse: prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "claudefs_node_arena_in_use_bytes", Help: "Buffer memory in use."}, arenaInUse),
 	}
-	reg.MustRegister(m.heartbeats, m.heartbeatErrors, m.deviceFailed, m.arenaInUse)
+	info := prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		Name: "claudefs_node_info", Help: "Always 1. The label is the server's number."}, []string{"node_id"})
+	info.WithLabelValues(fmt.Sprint(id)).Set(1)
+	reg.MustRegister(info, m.heartbeats, m.heartbeatErrors, m.deviceFailed, m.arenaInUse)
 	return m
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/raftmeta/internal/mutes"
 	"github.com/claudefs/claudefs/raftmeta/internal/topology"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -30,6 +31,10 @@ func (n *Node) serveAdmin(ctx context.Context, r *wire.Request) (wire.Response, 
 		return logged(n.journal.AddConsumer(ctx, m.Text))
 	case wire.VerbConsumerRemove:
 		return logged(n.journal.RemoveConsumer(ctx, m.Text))
+	case wire.VerbHealthMute:
+		return logged(mutes.Set(ctx, n.raftLog, n.cfg.Clock.Now(), m))
+	case wire.VerbHealthUnmute:
+		return logged(mutes.Remove(ctx, n.raftLog, m))
 	case wire.VerbSlotAssign:
 		return logged(topology.AssignSlot(ctx, n.raftLog, m))
 	case wire.VerbGrantCreate, wire.VerbGrantSet, wire.VerbGrantRemove, wire.VerbClientLimitSet:

@@ -24,5 +24,9 @@ func (n *Node) serveStatus(r *wire.Request) (wire.Response, error) {
 	if len(status.Losses) > 0 && auth.CheckRole(n.Map(), r.Peer, "status", seesAllFiles) != nil {
 		status.Losses = redactLosses(status.Losses, r.Peer)
 	}
+	seesHealth := func(role cfs.Role) bool { return seesAllFiles(role) || role == cfs.RoleMonitor }
+	if len(status.Mutes) > 0 && auth.CheckRole(n.Map(), r.Peer, "status", seesHealth) != nil {
+		status.Mutes = nil
+	}
 	return wire.Response{Body: status}, nil
 }

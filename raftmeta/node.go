@@ -18,6 +18,7 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/diskmon"
 	"github.com/claudefs/claudefs/raftmeta/internal/journal"
+	"github.com/claudefs/claudefs/raftmeta/internal/mutes"
 	"github.com/claudefs/claudefs/raftmeta/internal/statecheck"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
@@ -239,6 +240,9 @@ func (n *Node) status(brief bool) *wirepb.StatusReply {
 		}
 		r.Sessions = u.Sessions
 		if err := backups.AddStatus(v, r); err != nil || brief {
+			return err
+		}
+		if err := mutes.AddStatus(v, n.cfg.Clock.Now(), r); err != nil {
 			return err
 		}
 		space, err := fsm.MeasureSpace(v, m)

@@ -66,6 +66,10 @@ const (
 	VerbGrantRemove
 	// VerbClientLimitSet sets the rate limit of a key; the leader {Text: its ID, Limit}.
 	VerbClientLimitSet
+	// VerbHealthMute mutes a health check; the leader {Text: its code, TTLMS: 0 for ever, Note}.
+	VerbHealthMute
+	// VerbHealthUnmute ends the mute of a health check; the leader {Text: its code}.
+	VerbHealthUnmute
 )
 
 // The modes of VerbSharedWritesSet.

@@ -106,6 +106,9 @@ func TestGolden(t *testing.T) {
 
 			"admin shared-writes, admin shared-writes set, admin shared-writes show": admin.SharedWrites{},
 
+			"admin health": object{"checks": []admin.Check{}},
+			"admin health explain, admin health mute, admin health unmute": text,
+
 			"admin key rotate, admin key status": admin.KeyStatus{},
 
 			"admin replication pair":      admin.Pairing{},

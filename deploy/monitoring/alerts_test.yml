@@ -14,6 +14,7 @@ tests:
             exp_annotations:
               summary: Data is unreadable or writes are blocked.
               description: Run "cfs admin status" for the cause.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#cluster-critical
   - interval: 1m
     input_series:
       - {series: 'claudefs_cluster_health{job="cfs",state="degraded"}', values: 0x59 1x90}
@@ -26,6 +27,7 @@ tests:
             exp_annotations:
               summary: The cluster has been degraded for 15 minutes.
               description: Run "cfs admin status" for the cause.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#cluster-degraded
   - interval: 1m
     input_series:
       - {series: 'claudefs_raft_is_leader{job="cfs"}', values: 0x59 0x90}
@@ -39,6 +41,7 @@ tests:
             exp_annotations:
               summary: No scraped server reports the health.
               description: Make Prometheus scrape every voter, because only the leader reports it.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#health-unknown
   - interval: 1m
     input_series:
       - {series: 'up{job="cfs",instance="a"}', values: 1x59 0x90}
@@ -52,6 +55,7 @@ tests:
             exp_annotations:
               summary: a does not respond to scrapes.
               description: Check that the process is running.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#target-down
   - interval: 1m
     input_series:
       - {series: 'up{job="cfs",instance="a"}', values: 1x59 0x90}
@@ -65,6 +69,7 @@ tests:
             exp_annotations:
               summary: No server responds to scrapes.
               description: Check the servers and the network.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#cluster-unreachable
   - interval: 1m
     input_series:
       - {series: 'claudefs_cluster_nodes{job="cfs",state="down"}', values: 0x59 2x90}
@@ -77,6 +82,7 @@ tests:
             exp_annotations:
               summary: 'Servers down: 2.'
               description: Run "cfs admin nodes", and restart them.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#node-down
   - interval: 1m
     input_series:
       - {series: 'claudefs_cluster_devices{job="cfs",state="out"}', values: 0x59 2x90}
@@ -89,6 +95,7 @@ tests:
             exp_annotations:
               summary: 'Devices out: 2.'
               description: Run "cfs admin devices", and replace or remove them.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#device-down
   - interval: 1m
     input_series:
       - {series: 'claudefs_cluster_unreadable_bytes{job="cfs"}', values: 0x59 2x90}
@@ -101,6 +108,7 @@ tests:
             exp_annotations:
               summary: Some file data cannot be read.
               description: Bring the unavailable servers or devices back. Do not remove them.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#data-unreadable
   - interval: 1m
     input_series:
       - {series: 'claudefs_cluster_degraded_bytes{job="cfs"}', values: 0x59 2x90}
@@ -113,6 +121,7 @@ tests:
             exp_annotations:
               summary: Some file data has had reduced redundancy for an hour.
               description: Run "cfs admin status" to see whether a rebuild is running.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#data-reduced
   - interval: 1m
     input_series:
       - {series: 'claudefs_cluster_job_done_bytes{job="cfs",device="1/0",kind="drain",state="running"}', values: 0+1x59 9999x90}
@@ -125,6 +134,7 @@ tests:
             exp_annotations:
               summary: The drain of device 1/0 makes no progress.
               description: Run "cfs admin status", and check for free space.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#job-stalled
   - interval: 1m
     input_series:
       - {series: 'claudefs_cluster_used_bytes{job="cfs"}', values: 79x59 80x90}
@@ -138,6 +148,7 @@ tests:
             exp_annotations:
               summary: The cluster is 80% full.
               description: Add devices or delete data. A rebuild needs free space.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#cluster-filling
   - interval: 1m
     input_series:
       - {series: 'claudefs_cluster_used_bytes{job="cfs"}', values: 94x59 95x90}
@@ -151,6 +162,7 @@ tests:
             exp_annotations:
               summary: The cluster is 95% full.
               description: Add devices or delete data before writes are blocked.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#cluster-full
   - interval: 1m
     input_series:
       - {series: 'claudefs_raft_disk_full{job="cfs",instance="a"}', values: 0x59 1x90}
@@ -163,6 +175,7 @@ tests:
             exp_annotations:
               summary: The metadata disk of a is full.
               description: Free space in the data directory. The replica is suspended until then.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#metadata-disk-full
   - interval: 1m
     input_series:
       - {series: 'claudefs_volume_used_bytes{job="cfs",volume="3"}', values: 89x59 90x90}
@@ -176,6 +189,7 @@ tests:
             exp_annotations:
               summary: Volume 3 uses 90% of its byte quota.
               description: Run "cfs admin volume list" for its path.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#quota-near
   - interval: 1m
     input_series:
       - {series: 'claudefs_volume_used_inodes{job="cfs",volume="3"}', values: 89x59 90x90}
@@ -189,6 +203,7 @@ tests:
             exp_annotations:
               summary: Volume 3 uses 90% of its inode quota.
               description: Run "cfs admin volume list" for its path.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#quota-near
   - interval: 1m
     input_series:
       - {series: 'claudefs_replication_alarm{job="cfs"}', values: 0x59 1x90}
@@ -201,6 +216,7 @@ tests:
             exp_annotations:
               summary: Replication needs an administrator.
               description: Run "cfs admin replication status".
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#replication-alarm
   - interval: 1m
     input_series:
       - {series: 'claudefs_replication_lag_seconds{job="cfs",direction="outgoing"}', values: 300x59 301x90}
@@ -213,6 +229,7 @@ tests:
             exp_annotations:
               summary: The outgoing replication is more than 5 minutes behind.
               description: Run "cfs admin replication status".
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#replication-lagging
   - interval: 1m
     input_series:
       - {series: 'claudefs_replication_state{job="cfs",state="disconnected"}', values: 0x59 1x90}
@@ -225,6 +242,7 @@ tests:
             exp_annotations:
               summary: The other site is not connected.
               description: Check the conduit and the other site.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#replication-disconnected
   - interval: 1m
     input_series:
       - {series: 'claudefs_backup_age_seconds{job="cfs"}', values: 86400x59 172801x90}
@@ -237,6 +255,7 @@ tests:
             exp_annotations:
               summary: There is no metadata backup from the last two days.
               description: Run "cfs admin backup", or start a server with --backup-dir.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#metadata-backup-old
   - interval: 1m
     input_series:
       - {series: 'claudefs_file_backup_age_seconds{job="cfs"}', values: 86400x59 172801x90}
@@ -249,6 +268,7 @@ tests:
             exp_annotations:
               summary: There is no backup of file data from the last two days.
               description: Run "cfs backup create", and check claudefs-backup.timer.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#file-backup-old
   - interval: 1m
     input_series:
       - {series: 'claudefs_file_backup_failed_directories{job="cfs"}', values: 0x59 1x30}
@@ -263,6 +283,7 @@ tests:
             exp_annotations:
               summary: The last backup of file data failed.
               description: Run "cfs admin status" for the directory and the cause.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#file-backup-failed
       - alertname: ClaudeFSFileBackupSkippedFiles
         eval_time: 75m
         exp_alerts:
@@ -270,6 +291,7 @@ tests:
             exp_annotations:
               summary: The last backup of file data left out files.
               description: Run "cfs admin status" for their names.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#file-backup-skipped
   - interval: 1m
     input_series:
       - {series: 'claudefs_certificate_expiry_timestamp_seconds{job="cfs",instance="a"}', values: 9000000x59 1000000x90}
@@ -282,6 +304,7 @@ tests:
             exp_annotations:
               summary: The certificate of a expires within 14 days.
               description: Automatic renewal is failing. See the log of that process.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#certificate-expiring
   - interval: 1m
     input_series:
       - {series: 'claudefs_store_device_health_critical{job="cfs",device="1/0"}', values: 0x59 1x90}
@@ -294,6 +317,7 @@ tests:
             exp_annotations:
               summary: NVMe device 1/0 reports a critical warning.
               description: Replace it with "cfs admin device replace".
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#device-alarm
   - interval: 1m
     input_series:
       - {series: 'claudefs_raft_journal_consumer_lost{job="cfs",consumer="b"}', values: 0x59 1x90}
@@ -306,6 +330,7 @@ tests:
             exp_annotations:
               summary: Journal consumer b has lost changes.
               description: Restart its program, or remove it with "cfs admin journal remove".
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#journal-consumer-lost
   - interval: 1m
     input_series:
       - {series: 'claudefs_mgmt_index_lag_seconds{job="cfs",instance="a"}', values: 2x59 301x90}
@@ -318,6 +343,7 @@ tests:
             exp_annotations:
               summary: The index of a is not being updated.
               description: See the log of "cfs mgmt".
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#index-stale
   - name: a voter that is cut off does not overrule the leader
     interval: 1m
     input_series:
@@ -340,3 +366,111 @@ tests:
             exp_annotations:
               summary: 'Servers down: 1.'
               description: Run "cfs admin nodes", and restart them.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#node-down
+  - name: the general rules, and a mute that expires after 30 minutes
+    interval: 1m
+    input_series:
+      - {series: 'claudefs_cluster_check_failing{job="cfs",alert="ClaudeFSCheckCritical",code="data-lost"}', values: 1x1500}
+      - {series: 'claudefs_cluster_check_failing{job="cfs",alert="ClaudeFSCheckWarning",code="clock-skew"}', values: 1x1500}
+      - {series: 'claudefs_cluster_check_failing{job="cfs",alert="ClaudeFSCheckLasting",code="mixed-versions"}', values: 1x1500}
+      - {series: 'claudefs_cluster_check_silenced{job="cfs",code="clock-skew"}', values: 1x29 0x100}
+      - {series: 'claudefs_cluster_check_silenced{job="cfs",code="data-lost"}', values: 0x100}
+      - {series: 'claudefs_cluster_check_silenced{job="other",code="clock-skew"}', values: 1x100}
+    alert_rule_test:
+      - alertname: ClaudeFSCheckCritical
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {job: cfs, severity: critical, code: data-lost}
+            exp_annotations:
+              summary: The check data-lost fails.
+              description: Run "cfs admin status".
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#data-lost
+      - {alertname: ClaudeFSCheckWarning, eval_time: 44m}
+      - alertname: ClaudeFSCheckWarning
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {job: cfs, severity: warning, code: clock-skew}
+            exp_annotations:
+              summary: The check clock-skew has failed for 15 minutes.
+              description: Run "cfs admin status".
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#clock-skew
+      - {alertname: ClaudeFSCheckLasting, eval_time: 23h}
+      - alertname: ClaudeFSCheckLasting
+        eval_time: 24h
+        exp_alerts:
+          - exp_labels: {job: cfs, severity: warning, code: mixed-versions}
+            exp_annotations:
+              summary: The check mixed-versions has failed for a day.
+              description: Run "cfs admin status".
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#mixed-versions
+  - name: mutes silence the rules that have their own expression
+    interval: 1m
+    input_series:
+      - {series: 'claudefs_backup_age_seconds{job="cfs"}', values: 172801x90}
+      - {series: 'claudefs_file_backup_age_seconds{job="cfs"}', values: 172801x90}
+      - {series: 'claudefs_volume_used_bytes{job="cfs",volume="3"}', values: 95x90}
+      - {series: 'claudefs_volume_quota_bytes{job="cfs",volume="3"}', values: 100x90}
+      - {series: 'claudefs_cluster_job_done_bytes{job="cfs",device="1/0",kind="drain",state="running"}', values: 9x90}
+      - {series: 'claudefs_cluster_check_silenced{job="cfs",code="metadata-backup-old"}', values: 1x90}
+      - {series: 'claudefs_cluster_check_silenced{job="cfs",code="file-backup-old"}', values: 1x90}
+      - {series: 'claudefs_cluster_check_silenced{job="cfs",code="quota-near"}', values: 1x90}
+      - {series: 'claudefs_cluster_check_silenced{job="cfs",code="job-stalled"}', values: 1x90}
+    alert_rule_test:
+      - {alertname: ClaudeFSBackupOld, eval_time: 90m}
+      - {alertname: ClaudeFSFileBackupOld, eval_time: 90m}
+      - {alertname: ClaudeFSByteQuotaNearlyUsed, eval_time: 90m}
+      - {alertname: ClaudeFSJobStalled, eval_time: 90m}
+  - name: server a is stopped for maintenance, and server b fails after 90 minutes
+    interval: 1m
+    input_series:
+      - {series: 'up{job="cfs",instance="a"}', values: 1x4 0x100}
+      - {series: 'claudefs_build_info{job="cfs",instance="a"}', values: 1x4 stale}
+      - {series: 'claudefs_node_info{job="cfs",instance="a",node_id="1"}', values: 1x4 stale}
+      - {series: 'up{job="cfs",instance="b"}', values: 1x89 0x15}
+      - {series: 'claudefs_build_info{job="cfs",instance="b"}', values: 1x89 stale}
+      - {series: 'claudefs_node_info{job="cfs",instance="b",node_id="2"}', values: 1x89 stale}
+      - {series: 'claudefs_cluster_node_maintenance{job="cfs",instance="c",node_id="1"}', values: _x5 1x100}
+      - {series: 'claudefs_cluster_health{job="cfs",state="degraded"}', values: 0x4 1x100}
+      - {series: 'claudefs_cluster_nodes{job="cfs",state="down"}', values: 0x4 1x84 2x15}
+      - {series: 'claudefs_cluster_devices{job="cfs",state="down"}', values: 0x4 2x84 4x15}
+      - {series: 'claudefs_cluster_degraded_bytes{job="cfs"}', values: 0x4 9x100}
+      - {series: 'claudefs_cluster_check_silenced{job="cfs",code="cluster-degraded"}', values: 0x4 1x84 0x15}
+      - {series: 'claudefs_cluster_check_silenced{job="cfs",code="node-down"}', values: 0x4 1x84 0x15}
+      - {series: 'claudefs_cluster_check_silenced{job="cfs",code="device-down"}', values: 0x4 1x84 0x15}
+      - {series: 'claudefs_cluster_check_silenced{job="cfs",code="data-reduced"}', values: 0x4 1x84 0x15}
+    alert_rule_test:
+      - {alertname: ClaudeFSDegraded, eval_time: 89m}
+      - {alertname: ClaudeFSNodeDown, eval_time: 89m}
+      - {alertname: ClaudeFSDeviceDown, eval_time: 89m}
+      - {alertname: ClaudeFSRedundancyReduced, eval_time: 89m}
+      - {alertname: ClaudeFSTargetDown, eval_time: 89m}
+      - alertname: ClaudeFSTargetDown
+        eval_time: 95m
+        exp_alerts:
+          - exp_labels: {job: cfs, severity: warning, instance: b}
+            exp_annotations:
+              summary: b does not respond to scrapes.
+              description: Check that the process is running.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#target-down
+      - alertname: ClaudeFSNodeDown
+        eval_time: 95m
+        exp_alerts:
+          - exp_labels: {job: cfs, severity: warning}
+            exp_annotations:
+              summary: 'Servers down: 2.'
+              description: Run "cfs admin nodes", and restart them.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#node-down
+  - name: maintenance does not hide a device that is out
+    interval: 1m
+    input_series:
+      - {series: 'claudefs_cluster_devices{job="cfs",state="out"}', values: 1x10}
+      - {series: 'claudefs_cluster_check_silenced{job="cfs",code="device-down"}', values: 1x10}
+    alert_rule_test:
+      - alertname: ClaudeFSDeviceDown
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: cfs, severity: warning, state: out}
+            exp_annotations:
+              summary: 'Devices out: 1.'
+              description: Run "cfs admin devices", and replace or remove them.
+              runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#device-down

@@ -10,7 +10,7 @@ import (
 )
 
 // declaredLists holds the lists whose items one file of the repository declares. Other tests keep
-// the two files in docs equal to the code.
+// the files in docs equal to the code.
 var declaredLists = []struct {
 	list, source string
 	items        func(t *testing.T, source string) []string
@@ -18,6 +18,7 @@ var declaredLists = []struct {
 	{"testdata/routes.txt", "docs/openapi.json", listRoutes},
 	{"testdata/chart.txt", "packaging/helm/claudefs/values.schema.json", listChartValues},
 	{"testdata/targets.txt", "Makefile", listMatches(`(?m)^([a-z][\w-]*):(?:[^=]|$)`, "$1: target")},
+	{"testdata/checks.txt", "docs/reference/health.md", listMatches(`(?m)^### (.*)`, "$1: check")},
 	{"testdata/allmetrics.txt", "docs/reference/metrics.md",
 		listMatches("(?m)^\\| `(claudefs_\\w+)(?:{(.*?)})?` \\| (\\w+)", "$1{$2}: $3")},
 }

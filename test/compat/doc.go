@@ -11,6 +11,7 @@
 //	api.txt         exported Go API                   TestAPI
 //	routes.txt      HTTP routes and their fields      TestGoldenDeclarations
 //	allmetrics.txt  metrics of all programs           TestGoldenDeclarations
+//	checks.txt      codes of health checks            TestGoldenDeclarations
 //	chart.txt       values of the Helm chart          TestGoldenDeclarations
 //	targets.txt     make targets                      TestGoldenDeclarations
 //

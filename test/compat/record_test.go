@@ -83,6 +83,11 @@ func TestRecord(t *testing.T) {
 			a.run("node maintenance", "2", "--for", "0")
 		}
 		exerciseTenants(t, c, a)
+		if bytes.Contains(run(t, "cfs", "admin", "--help"), []byte("health checks")) {
+			a.run("health mute", "clock-skew", "--for", "1h")
+			a.run("health unmute", "clock-skew")
+			a.run("health mute", "device-grown", "--note", "recorded")
+		}
 		must(t, c.Stop(ctx))
 
 		c = startCluster(t, dir)

@@ -8188,6 +8188,7 @@ type StatusReply struct {
 	BackupHeldBytes uint64                 `protobuf:"varint,18,opt,name=backup_held_bytes,json=backupHeldBytes,proto3" json:"backup_held_bytes,omitempty"` // freed data that backups retain
 	MasterKey       []byte                 `protobuf:"bytes,19,opt,name=master_key,json=masterKey,proto3" json:"master_key,omitempty"`                      // fingerprint of the key that encrypts the replica
 	FileBackup      *FileBackup            `protobuf:"bytes,30,opt,name=file_backup,json=fileBackup,proto3" json:"file_backup,omitempty"`                   // absent if the server does not know
+	Mutes           []*Mute                `protobuf:"bytes,31,rep,name=mutes,proto3" json:"mutes,omitempty"`                                               // only for administrators, servers and monitors
 	// The rest comes only from the leader.
 	StalledVoters    []uint32           `protobuf:"varint,20,rep,packed,name=stalled_voters,json=stalledVoters,proto3" json:"stalled_voters,omitempty"` // that do not append to their logs
 	SessionFaults    []*SessionFault    `protobuf:"bytes,21,rep,name=session_faults,json=sessionFaults,proto3" json:"session_faults,omitempty"`
@@ -8371,6 +8372,13 @@ func (x *StatusReply) GetFileBackup() *FileBackup {
 	return nil
 }
 
+func (x *StatusReply) GetMutes() []*Mute {
+	if x != nil {
+		return x.Mutes
+	}
+	return nil
+}
+
 func (x *StatusReply) GetStalledVoters() []uint32 {
 	if x != nil {
 		return x.StalledVoters
@@ -8501,6 +8509,7 @@ type Admin struct {
 	Grant         *Grant                 `protobuf:"bytes,15,opt,name=grant,proto3" json:"grant,omitempty"`
 	Uses          uint32                 `protobuf:"varint,16,opt,name=uses,proto3" json:"uses,omitempty"`
 	Limit         *RateLimit             `protobuf:"bytes,17,opt,name=limit,proto3" json:"limit,omitempty"`
+	Note          string                 `protobuf:"bytes,18,opt,name=note,proto3" json:"note,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8652,6 +8661,13 @@ func (x *Admin) GetLimit() *RateLimit {
 		return x.Limit
 	}
 	return nil
+}
+
+func (x *Admin) GetNote() string {
+	if x != nil {
+		return x.Note
+	}
+	return ""
 }
 
 type AdminReply struct {
@@ -9298,6 +9314,7 @@ type InspectReply struct {
 	FaultInjection    bool                   `protobuf:"varint,13,opt,name=fault_injection,json=faultInjection,proto3" json:"fault_injection,omitempty"`      // it obeys CLAUDEFS_FAULT_DIR
 	Vanished          []*Part                `protobuf:"bytes,14,rep,name=vanished,proto3" json:"vanished,omitempty"`                                         // as of its copy of the roster
 	HostName          []byte                 `protobuf:"bytes,15,opt,name=host_name,json=hostName,proto3" json:"host_name,omitempty"`
+	ClockNs           int64                  `protobuf:"fixed64,16,opt,name=clock_ns,json=clockNs,proto3" json:"clock_ns,omitempty"` // its wall clock
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -9437,6 +9454,13 @@ func (x *InspectReply) GetHostName() []byte {
 	return nil
 }
 
+func (x *InspectReply) GetClockNs() int64 {
+	if x != nil {
+		return x.ClockNs
+	}
+	return 0
+}
+
 // FailedDevice is a device that a server is running without.
 type FailedDevice struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -9520,6 +9544,7 @@ type DeviceInfo struct {
 	LastReconcileNs     int64                  `protobuf:"fixed64,18,opt,name=last_reconcile_ns,json=lastReconcileNs,proto3" json:"last_reconcile_ns,omitempty"`            // when all shards were last compared with the stripe table, 0 for never
 	ReclaimStoppedBytes uint64                 `protobuf:"varint,19,opt,name=reclaim_stopped_bytes,json=reclaimStoppedBytes,proto3" json:"reclaim_stopped_bytes,omitempty"` // unexplained shards that made reclaim stop; 0 if it has not stopped
 	SharesMetadataDisk  bool                   `protobuf:"varint,20,opt,name=shares_metadata_disk,json=sharesMetadataDisk,proto3" json:"shares_metadata_disk,omitempty"`    // it is a file on the file system of the data directory
+	GrownBytes          uint64                 `protobuf:"varint,21,opt,name=grown_bytes,json=grownBytes,proto3" json:"grown_bytes,omitempty"`                              // unused space that it has gained since it was formatted
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -9692,6 +9717,13 @@ func (x *DeviceInfo) GetSharesMetadataDisk() bool {
 		return x.SharesMetadataDisk
 	}
 	return false
+}
+
+func (x *DeviceInfo) GetGrownBytes() uint64 {
+	if x != nil {
+		return x.GrownBytes
+	}
+	return 0
 }
 
 // ReportShard tells a server that a reader found a shard damaged; the server looks for itself.
@@ -11019,6 +11051,67 @@ func (x *ScheduleFailure) GetReason() []byte {
 	return nil
 }
 
+// Mute is cfs.Mute.
+type Mute struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Code          string                 `protobuf:"bytes,1,opt,name=code,proto3" json:"code,omitempty"`
+	UntilNs       int64                  `protobuf:"fixed64,2,opt,name=until_ns,json=untilNs,proto3" json:"until_ns,omitempty"`
+	Note          string                 `protobuf:"bytes,3,opt,name=note,proto3" json:"note,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Mute) Reset() {
+	*x = Mute{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Mute) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Mute) ProtoMessage() {}
+
+func (x *Mute) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Mute.ProtoReflect.Descriptor instead.
+func (*Mute) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
+}
+
+func (x *Mute) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
+func (x *Mute) GetUntilNs() int64 {
+	if x != nil {
+		return x.UntilNs
+	}
+	return 0
+}
+
+func (x *Mute) GetNote() string {
+	if x != nil {
+		return x.Note
+	}
+	return ""
+}
+
 var File_wire_wirepb_wire_proto protoreflect.FileDescriptor
 
 const file_wire_wirepb_wire_proto_rawDesc = "" +
@@ -11812,7 +11905,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06claims\x18\x03 \x03(\x06R\x06claims\x12\x12\n" +
 	"\x04done\x18\x04 \x01(\bR\x04done\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05brief\x18\x01 \x01(\bR\x05brief\"\xe5\b\n" +
+	"\x05brief\x18\x01 \x01(\bR\x05brief\"\x90\t\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -11840,7 +11933,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"master_key\x18\x13 \x01(\fR\tmasterKey\x12:\n" +
 	"\vfile_backup\x18\x1e \x01(\v2\x19.claudefs.wire.FileBackupR\n" +
-	"fileBackup\x12%\n" +
+	"fileBackup\x12)\n" +
+	"\x05mutes\x18\x1f \x03(\v2\x13.claudefs.wire.MuteR\x05mutes\x12%\n" +
 	"\x0estalled_voters\x18\x14 \x03(\rR\rstalledVoters\x12B\n" +
 	"\x0esession_faults\x18\x15 \x03(\v2\x1b.claudefs.wire.SessionFaultR\rsessionFaults\x12+\n" +
 	"\x06losses\x18\x19 \x03(\v2\x13.claudefs.wire.LossR\x06losses\x12/\n" +
@@ -11853,7 +11947,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"FileBackup\x12\x1d\n" +
 	"\n" +
 	"created_ns\x18\x01 \x01(\x10R\tcreatedNs\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\fR\x04path\"\xb1\x03\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\"\xc5\x03\n" +
 	"\x05Admin\x12\x12\n" +
 	"\x04verb\x18\x01 \x01(\rR\x04verb\x12\x16\n" +
 	"\x06device\x18\x02 \x01(\rR\x06device\x12\x12\n" +
@@ -11873,7 +11967,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06source\x18\x0e \x01(\rR\x06source\x12*\n" +
 	"\x05grant\x18\x0f \x01(\v2\x14.claudefs.wire.GrantR\x05grant\x12\x12\n" +
 	"\x04uses\x18\x10 \x01(\rR\x04uses\x12.\n" +
-	"\x05limit\x18\x11 \x01(\v2\x18.claudefs.wire.RateLimitR\x05limit\"d\n" +
+	"\x05limit\x18\x11 \x01(\v2\x18.claudefs.wire.RateLimitR\x05limit\x12\x12\n" +
+	"\x04note\x18\x12 \x01(\tR\x04note\"d\n" +
 	"\n" +
 	"AdminReply\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12\x12\n" +
@@ -11920,7 +12015,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\x06R\x02id\x12\x17\n" +
 	"\afrom_ns\x18\x04 \x01(\x12R\x06fromNs\x12\x13\n" +
-	"\x05to_ns\x18\x05 \x01(\x12R\x04toNs\"\xf2\x04\n" +
+	"\x05to_ns\x18\x05 \x01(\x12R\x04toNs\"\x8d\x05\n" +
 	"\fInspectReply\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\rR\x06nodeId\x123\n" +
 	"\adevices\x18\x02 \x03(\v2\x19.claudefs.wire.DeviceInfoR\adevices\x12)\n" +
@@ -11937,11 +12032,12 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x0ereplica_damage\x18\f \x01(\tR\rreplicaDamage\x12'\n" +
 	"\x0ffault_injection\x18\r \x01(\bR\x0efaultInjection\x12/\n" +
 	"\bvanished\x18\x0e \x03(\v2\x13.claudefs.wire.PartR\bvanished\x12\x1b\n" +
-	"\thost_name\x18\x0f \x01(\fR\bhostName\"H\n" +
+	"\thost_name\x18\x0f \x01(\fR\bhostName\x12\x19\n" +
+	"\bclock_ns\x18\x10 \x01(\x10R\aclockNs\"H\n" +
 	"\fFailedDevice\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\x92\x05\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\xb3\x05\n" +
 	"\n" +
 	"DeviceInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
@@ -11968,7 +12064,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\treclaimed\x18\x11 \x01(\x04R\treclaimed\x12*\n" +
 	"\x11last_reconcile_ns\x18\x12 \x01(\x10R\x0flastReconcileNs\x122\n" +
 	"\x15reclaim_stopped_bytes\x18\x13 \x01(\x04R\x13reclaimStoppedBytes\x120\n" +
-	"\x14shares_metadata_disk\x18\x14 \x01(\bR\x12sharesMetadataDisk\"h\n" +
+	"\x14shares_metadata_disk\x18\x14 \x01(\bR\x12sharesMetadataDisk\x12\x1f\n" +
+	"\vgrown_bytes\x18\x15 \x01(\x04R\n" +
+	"grownBytes\"h\n" +
 	"\vReportShard\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12)\n" +
 	"\x03key\x18\x02 \x01(\v2\x17.claudefs.wire.ShardKeyR\x03key\x12\x16\n" +
@@ -12074,7 +12172,11 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x0fScheduleFailure\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\fR\x06reasonB*Z(github.com/claudefs/claudefs/wire/wirepbb\x06proto3"
+	"\x06reason\x18\x03 \x01(\fR\x06reason\"I\n" +
+	"\x04Mute\x12\x12\n" +
+	"\x04code\x18\x01 \x01(\tR\x04code\x12\x19\n" +
+	"\buntil_ns\x18\x02 \x01(\x10R\auntilNs\x12\x12\n" +
+	"\x04note\x18\x03 \x01(\tR\x04noteB*Z(github.com/claudefs/claudefs/wire/wirepbb\x06proto3"
 
 var (
 	file_wire_wirepb_wire_proto_rawDescOnce sync.Once
@@ -12089,7 +12191,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 123)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 124)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),  // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),      // 1: claudefs.wire.Backup.Action
@@ -12217,9 +12319,10 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*SessionFault)(nil),    // 123: claudefs.wire.SessionFault
 	(*FetchState)(nil),      // 124: claudefs.wire.FetchState
 	(*ScheduleFailure)(nil), // 125: claudefs.wire.ScheduleFailure
-	(*Activity)(nil),        // 126: claudefs.wire.Activity
-	(*Outage)(nil),          // 127: claudefs.wire.Outage
-	(*Part)(nil),            // 128: claudefs.wire.Part
+	(*Mute)(nil),            // 126: claudefs.wire.Mute
+	(*Activity)(nil),        // 127: claudefs.wire.Activity
+	(*Outage)(nil),          // 128: claudefs.wire.Outage
+	(*Part)(nil),            // 129: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
@@ -12318,7 +12421,7 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	69,  // 93: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
 	82,  // 94: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
 	51,  // 95: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	126, // 96: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	127, // 96: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
 	89,  // 97: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
 	88,  // 98: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
 	68,  // 99: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
@@ -12340,38 +12443,39 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	19,  // 115: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
 	69,  // 116: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
 	92,  // 117: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	123, // 118: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
-	88,  // 119: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
-	127, // 120: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
-	14,  // 121: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
-	125, // 122: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
-	53,  // 123: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
-	51,  // 124: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
-	96,  // 125: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	97,  // 126: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	96,  // 127: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	100, // 128: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	101, // 129: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	102, // 130: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	105, // 131: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	86,  // 132: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	104, // 133: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	128, // 134: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	114, // 135: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	18,  // 136: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	114, // 137: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	114, // 138: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	117, // 139: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
-	114, // 140: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	114, // 141: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	114, // 142: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	121, // 143: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	85,  // 144: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	145, // [145:145] is the sub-list for method output_type
-	145, // [145:145] is the sub-list for method input_type
-	145, // [145:145] is the sub-list for extension type_name
-	145, // [145:145] is the sub-list for extension extendee
-	0,   // [0:145] is the sub-list for field type_name
+	126, // 118: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
+	123, // 119: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	88,  // 120: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
+	128, // 121: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	14,  // 122: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
+	125, // 123: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	53,  // 124: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	51,  // 125: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	96,  // 126: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	97,  // 127: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	96,  // 128: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	100, // 129: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	101, // 130: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	102, // 131: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	105, // 132: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	86,  // 133: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	104, // 134: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	129, // 135: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	114, // 136: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	18,  // 137: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	114, // 138: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	114, // 139: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	117, // 140: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
+	114, // 141: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	114, // 142: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	114, // 143: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	121, // 144: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	85,  // 145: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	146, // [146:146] is the sub-list for method output_type
+	146, // [146:146] is the sub-list for method input_type
+	146, // [146:146] is the sub-list for extension type_name
+	146, // [146:146] is the sub-list for extension extendee
+	0,   // [0:146] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -12386,7 +12490,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   123,
+			NumMessages:   124,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/healthcheck"
 	"github.com/claudefs/claudefs/mgmt/internal/index"
 	"github.com/claudefs/claudefs/mgmt/internal/load"
 )
@@ -40,19 +41,24 @@ func status(c *clusterCall, in *statusRequest) (*admin.Status, error) {
 type healthSummary struct {
 	State   admin.HealthState `json:"state" enum:"healthy,degraded,critical,unreachable"`
 	Reasons []admin.Reason    `json:"reasons"`
+	Mutes   []admin.Mute      `json:"mutes"`
 }
 
 func health(c *call, _ *empty) (*healthSummary, error) {
 	s, err := onCluster(status)(c, &statusRequest{})
 	if err == nil {
-		return &healthSummary{s.Health.State, s.Health.Reasons}, nil
+		return &healthSummary{s.Health.State, s.Health.Reasons, s.Health.Mutes}, nil
 	}
 	step := `Start the servers. If they are running, check the network, and the --server flag of "cfs mgmt".`
 	if cfs.KindOf(err) == cfs.Denied {
 		step = `Restart "cfs mgmt" with a --token from "cfs admin token create --role admin", to give it a new certificate.`
 	}
-	reason := admin.Reason{Severity: string(admin.Critical), Text: "cannot reach the cluster: " + err.Error(), NextStep: step}
-	return &healthSummary{"unreachable", []admin.Reason{reason}}, nil
+	check := healthcheck.ClusterUnreachable.Check()
+	reason := admin.Reason{
+		Code: string(check.Code), Severity: string(check.Severity), Runbook: check.Runbook(),
+		Text: "cannot reach the cluster: " + err.Error(), NextStep: step,
+	}
+	return &healthSummary{"unreachable", []admin.Reason{reason}, []admin.Mute{}}, nil
 }
 
 func loadHistory(c *call, _ *empty) (load.History, error) { return c.cfg.Load.History(), nil }

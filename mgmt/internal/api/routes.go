@@ -18,6 +18,9 @@ func Routes() []Route {
 		get("audit", Admin, "Read the audit log.", readAudit),
 
 		get("health", Reader, "Get the cluster's health and the next steps. It succeeds even if no server responds.", health),
+		get("health/checks", Reader, "List all health checks, with their runbooks, states and mutes.", onCluster(listChecks)),
+		change("health/mute", Admin, "Hide the warnings of a check, and silence its alert.", onCluster(muteCheck)),
+		change("health/unmute", Admin, "End the mute of a check.", onCluster(unmuteCheck)),
 		get("status", Reader, "Get the cluster's health, space, nodes, devices and jobs.", onCluster(status)),
 		get("load", Reader, "Get the throughput, operation rate and latency of the last ten minutes.", loadHistory),
 		get("top", Reader, "Measure the load for one second, with the busiest directories.", onCluster(top)),

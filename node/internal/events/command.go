@@ -25,7 +25,7 @@ var verbNames = map[wire.Verb]string{
 	wire.VerbUpgradeFinish: "upgrade finish", wire.VerbRedundancySet: "redundancy set", wire.VerbSharedWritesSet: "shared-writes set",
 	wire.VerbReclaimRelease: "fsck", wire.VerbSlotAssign: "fsck", wire.VerbNodeMaintenance: "node maintenance",
 	wire.VerbGrantCreate: "grant create", wire.VerbGrantSet: "grant set", wire.VerbGrantRemove: "grant remove",
-	wire.VerbClientLimitSet: "client limit",
+	wire.VerbClientLimitSet: "client limit", wire.VerbHealthMute: "health mute", wire.VerbHealthUnmute: "health unmute",
 }
 
 // explainedError is an error with a description that is known to hold no secret.

@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"sync"
 	"time"
@@ -97,6 +98,7 @@ func (c *Collector) Collect(out chan<- prometheus.Metric) {
 	if s := c.current(); s != nil {
 		e := exporter(out)
 		e.health(s)
+		e.checks(s.Health.Checks())
 		e.members(s)
 		e.space(s)
 		e.jobs(s.Jobs)
@@ -123,7 +125,7 @@ func (e exporter) health(s *admin.Status) {
 	h := &s.Health
 	byState(e, "health", "1 for the current health state.", map[string]uint64{string(h.State): 1},
 		func(s admin.HealthState) string { return string(s) }, admin.Healthy, admin.Degraded, admin.Critical)
-	e.gauge("warnings", "Risks that do not affect the health state.", uint64(len(h.Warnings)))
+	e.gauge("warnings", "Risks that do not affect the health state, and are not muted.", uint64(len(h.Warnings)))
 	if s.Unknown.Metadata {
 		return
 	}
@@ -132,10 +134,23 @@ func (e exporter) health(s *admin.Status) {
 	e.gauge("lost_bytes", "The part of that which depends on devices that have failed or are out.", h.LostBytes)
 }
 
+func (e exporter) checks(checks []admin.Check) {
+	value := map[bool]uint64{true: 1}
+	for _, c := range checks {
+		if !c.External {
+			e.gauge("check_failing", "1 if a health check fails, muted or not.", value[c.Failing], "alert", "code", "severity", c.Alert, c.Code, c.Severity)
+		}
+		e.gauge("check_silenced", "1 if a mute or maintenance suppresses its alert.", value[c.Silenced], "code", c.Code)
+	}
+}
+
 func (e exporter) members(s *admin.Status) {
 	up, down := cfs.StateUp.String(), cfs.StateDown.String()
 	nodes, devices, silent := map[string]uint64{}, map[string]uint64{}, map[cfs.NodeID]bool{}
 	for _, n := range s.Nodes {
+		if n.MaintenanceUntilNS != 0 {
+			e.gauge("node_maintenance", "1 for each server in maintenance.", 1, "node_id", fmt.Sprint(n.ID))
+		}
 		if silent[n.ID] = n.Error != ""; n.State == up && !silent[n.ID] {
 			nodes[up]++
 		} else {

@@ -37,8 +37,9 @@ func gather(t *testing.T, c *Collector) map[string]float64 {
 
 func TestMetricsOfStatus(t *testing.T) {
 	status := &admin.Status{
-		Health: admin.Health{State: admin.Critical, ReducedBytes: 1, DoubtfulBytes: 2, UnreadableBytes: 4},
-		Nodes:  []admin.Node{{ID: 1, State: "up"}, {ID: 2, State: "up", Error: "refused"}, {ID: 3, State: "suspect"}},
+		Health: admin.Health{State: admin.Critical, ReducedBytes: 1, DoubtfulBytes: 2, UnreadableBytes: 4,
+			Failing: []string{"data-lost", "clock-skew"}, Silenced: []string{"clock-skew", "job-stalled"}},
+		Nodes: []admin.Node{{ID: 1, State: "up"}, {ID: 2, State: "up", Error: "refused", MaintenanceUntilNS: 1}, {ID: 3, State: "suspect"}},
 		Devices: []admin.Device{
 			{Node: 1, State: "up"}, {Node: 1, State: "up", Report: &admin.DeviceReport{Failed: true}}, {Node: 2, State: "up"},
 			{Node: 3, State: "out"}, {Node: 3, State: "out", Draining: true},
@@ -52,6 +53,8 @@ func TestMetricsOfStatus(t *testing.T) {
 		for name, want := range map[string]float64{
 			"health critical": 1, "health healthy": 0, "degraded_bytes": 3, "unreadable_bytes": 4, "nodes up": 1, "nodes down": 2,
 			"devices up": 1, "devices down": 2, "devices out": 1, "job_done_bytes 3/0 rebuild running": 5, "job_total_bytes 3/0 rebuild running": 9,
+			"check_failing ClaudeFSCheckCritical data-lost critical": 1, "check_failing ClaudeFSNodeDown node-down degraded": 0,
+			"check_silenced data-lost": 0, "check_silenced clock-skew": 1, "check_silenced job-stalled": 1, "node_maintenance 2": 1,
 		} {
 			if value, ok := got[name]; !ok || value != want {
 				t.Errorf("%s = %v (%v), want %v", name, value, ok, want)

@@ -46,7 +46,7 @@ func newCommand(config admin.Config) *cobra.Command {
 	cmd.AddCommand(f.deviceCommand(), f.voterCommand(), f.nodeCommand(), f.jobCommand(), f.scrubCommand(), f.fsckCommand(), f.lostCommand(), f.upgradeCommand(), f.redundancyCommand())
 	cmd.AddCommand(f.volumeCommand(), f.snapshotCommand(), f.scanCommand(), f.replicationCommand(), f.sharedWritesCommand())
 	cmd.AddCommand(f.sessionsCommand(), f.sessionCommand(), f.topCommand(), f.traceCommand(), f.journalCommand(), f.backupCommand())
-	cmd.AddCommand(f.eventsCommand(), f.forgetCommand(), f.bundleCommand())
+	cmd.AddCommand(f.healthCommand(), f.eventsCommand(), f.forgetCommand(), f.bundleCommand())
 	cmd.AddCommand(f.tokenCommand(), f.identityCommand(), f.revokeCommand(), f.enrolCommand(), f.s3KeyCommand(), f.keyCommand())
 	cmd.AddCommand(f.grantCommand(), f.limitCommand(), f.quotaCommand())
 	return cmd

@@ -70,6 +70,7 @@ type fake struct {
 	m      *cfs.Map
 	usage  []cfs.GroupUsage
 	statfs cfs.Statfs
+	mutes  []*wirepb.Mute
 	rows   []cfs.StripeInfo
 	shards []fakeShard
 	fates  map[cfs.StripeID]cfs.Fate // of stripes without a row; FateDead where absent
@@ -233,7 +234,7 @@ func (n *fakeNode) Serve(_ context.Context, r *wire.Request) (wire.Response, err
 
 func (f *fake) status(at cfs.NodeID) *wirepb.StatusReply {
 	r := &wirepb.StatusReply{ClusterId: "fake", NodeId: uint32(at), LeaderId: uint32(f.leader), LeaderAddr: f.addrs[f.leader],
-		Term: 4, CommitIndex: 90, AppliedIndex: 90, FirstIndex: 1, Sessions: 2, Map: wire.MapToPB(f.m), Statfs: wire.StatfsToPB(&f.statfs)}
+		Mutes: f.mutes, Term: 4, CommitIndex: 90, AppliedIndex: 90, FirstIndex: 1, Sessions: 2, Map: wire.MapToPB(f.m), Statfs: wire.StatfsToPB(&f.statfs)}
 	for _, u := range f.usage {
 		r.Usage = append(r.Usage, wire.UsageToPB(u))
 	}

@@ -51,6 +51,7 @@ func printStatus(w io.Writer, s *admin.Status) error {
 	}
 	t := cli.NewTable(w, "HEALTH", string(s.Health.State))
 	addReasons(t, &s.Health)
+	addChecks(t, &s.Health)
 	t.Row("margin", s.Margin.Text)
 	addRows(t, "rebuild", s.Rebuilds, func(r admin.PendingRebuild) string { return r.Text })
 	for _, text := range s.Notes {
@@ -147,6 +148,9 @@ func orUnknown(missing bool, value any) string {
 func addReasons(t *cli.Table, h *admin.Health) {
 	effects := "effects"
 	for _, r := range h.Reasons {
+		if r.Muted {
+			continue
+		}
 		label := ""
 		if r.Severity == "warning" {
 			label = "warning"

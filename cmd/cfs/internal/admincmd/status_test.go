@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/admin/fsck"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // shrink reduces the fake cluster to one group with the given slots, and their nodes and devices.
@@ -52,6 +53,11 @@ func TestStatusReport(t *testing.T) {
 		{"79% full", func(f *fake) { f.statfs.TotalBytes, f.statfs.FreeBytes = 1000, 210 }, []string{"HEALTH +healthy"}, 0},
 		{"80% full", func(f *fake) { f.statfs.TotalBytes, f.statfs.FreeBytes = 1000, 200 }, []string{
 			"HEALTH +healthy", "warning +the cluster is 80% full"}, 1},
+		{"80% full, muted", func(f *fake) {
+			f.statfs.TotalBytes, f.statfs.FreeBytes, f.m.Settings.ReclaimHeld = 1000, 200, true
+			f.mutes = []*wirepb.Mute{{Code: "cluster-filling", UntilNs: 1e18, Note: "ordered"}, {Code: "data-lost"}}
+		}, []string{"HEALTH +healthy\nwarning +reclaim.*\nnext step.*\nchecks +reclaim-held; .*\n" +
+			`muted +cluster-filling until 2001-09-09T01:46:40Z \(ordered\): the cluster is 80% full\nmargin.*`}, 1},
 		{"full", func(f *fake) { f.statfs.FreeBytes = 0 }, []string{"HEALTH +critical", " +writes blocked: the cluster is full"}, 0},
 		{"device files in data directories", func(f *fake) {
 			for _, name := range []string{"1/0", "1/1", "3/1"} {
@@ -180,4 +186,23 @@ func TestStatusSummarizesLongLists(t *testing.T) {
 			t.Errorf("%q is missing in\n%s", want, &out)
 		}
 	}
+}
+
+func TestHealthCommand(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		f := newFake(t)
+		f.statfs.TotalBytes, f.statfs.FreeBytes, f.mutes = 1000, 200, []*wirepb.Mute{{Code: "job-stalled", Note: "\x1b[2J"}}
+		for line, want := range map[string]string{
+			"health":                            `^CODE.*\ncluster-filling +warning +failing +no +the cluster is 80% full\njob-stalled +warning +alert only +"permanently \(\\x1b.*\n$`,
+			"health --all":                      `\ndata-lost +critical +ok +never +Files have lost data`,
+			"health explain few-voters":         `(?s)^few-voters \(warning\).*voter add.*health.md#few-voters\n$`,
+			"health explain voters":             `unknown health check "voters"`,
+			"health mute few-voters --for 0":    `--for: want a duration of at least 1s`,
+			"health mute few-voters --for 1.5d": `mutes need feature level 18`,
+		} {
+			if _, out, stderr := f.run(strings.Fields(line)...); !regexp.MustCompile(want).MatchString(out + stderr) {
+				t.Errorf("%s: got %s%s, want %q", line, out, stderr, want)
+			}
+		}
+	})
 }

@@ -80,3 +80,12 @@ func (c *checker) identity() {
 		c.fault("%d tokens, %d revoked keys and %d enrolled keys; the limits are %d, %d and %d", tokens, revoked, enrolled, config.MaxTokens, config.MaxRevoked, config.MaxEnrolled)
 	}
 }
+
+// mutes checks the mutes of health checks.
+func (c *checker) mutes() {
+	c.each(schema.PrefixMute, func(k, v []byte) {
+		if !schema.Valid(k, v) || c.level < cfs.LevelMutes {
+			c.fault("invalid mute record %x", k)
+		}
+	})
+}

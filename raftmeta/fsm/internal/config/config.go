@@ -41,4 +41,5 @@ var handlers = [256]func(Editor, *cfs.Op) cfs.Kind{
 	cfs.OpSetInlineLimit:  Editor.setInlineLimit,
 	cfs.OpSetGrant:        Editor.setGrant,
 	cfs.OpSetClientLimit:  Editor.setClientLimit,
+	cfs.OpSetMute:         Editor.setMute,
 }

@@ -42,6 +42,7 @@ const (
 	PrefixRangeHolder  = 'g' // session, inode: it may hold range leases
 	PrefixHeldBy       = 'h' // session, inode: index of PrefixHold
 	PrefixInos         = 'i' // session: granted inode numbers
+	PrefixMute         = 'j' // code: the mute of a health check
 	PrefixLockedBy     = 'k' // session, inode, kind, owner, start: index of PrefixLock
 	PrefixLockQueue    = 'l' // kind, ID: locks that await deletion
 	PrefixRelocation   = 'm' // stripe: the copy of a shared stripe
@@ -98,6 +99,7 @@ var tables = [256]table{
 	PrefixRangeHolder:  {cfs.LevelRanges, false, empty},
 	PrefixHeldBy:       {cfs.LevelBase, false, empty},
 	PrefixInos:         {cfs.LevelBase, false, value(DecodeInos)},
+	PrefixMute:         {cfs.LevelMutes, false, validMute},
 	PrefixLockedBy:     {cfs.LevelBase, false, empty},
 	PrefixLockQueue:    {cfs.LevelBase, false, empty},
 	PrefixRelocation:   {cfs.LevelSharing, false, func(_, v []byte) bool { return DecodeMessage(v, &RelocationRow{}) }},

@@ -23,6 +23,7 @@ import {
 } from "../lib/format";
 import { isRemoved } from "./Devices";
 import { Jobs } from "./Jobs";
+import { MuteAction, Mutes } from "./Mutes";
 
 const windows: [seconds: string, text: string][] = [
   ["60", "1 minute"],
@@ -57,6 +58,7 @@ export function HealthPage() {
       <Loaded resource={load}>
         {(data) => <Charts history={data} seconds={Number(seconds)} />}
       </Loaded>
+      {health.data.mutes.length > 0 && <Mutes health={health.data} />}
       {jobs.length > 0 && <Jobs jobs={jobs} />}
       {current && (
         <div className="split">
@@ -91,7 +93,7 @@ function Assessment({ health, status }: { health: Health; status?: Status }) {
   const tone = stateTone(health.state);
   const Icon = toneIcons[tone];
   const first = health.reasons.find(({ severity }) => severity !== "warning");
-  const others = health.reasons.filter((reason) => reason !== first && !reason.consequence);
+  const others = health.reasons.filter((r) => r !== first && !r.consequence && !r.muted);
   const details = {
     Effects: health.reasons.filter((r) => r.consequence).map((r) => r.text),
     Rebuild: firstFew(status?.rebuilds.map((r) => r.text) ?? []),
@@ -112,7 +114,7 @@ function Assessment({ health, status }: { health: Health; status?: Status }) {
         </div>
         <div>
           <h3>Next step</h3>
-          <Advice>{first?.next_step ?? calm}</Advice>
+          {first ? <NextStep reason={first} /> : <Advice>{calm}</Advice>}
         </div>
       </div>
       {Object.entries(details).map(
@@ -128,17 +130,30 @@ function Assessment({ health, status }: { health: Health; status?: Status }) {
             </div>
           ),
       )}
-      {others.map(({ severity, text, next_step }, i) => {
+      {others.map((reason, i) => {
+        const { severity, text } = reason;
         const Icon = toneIcons[stateTone(severity)];
         return (
           <div key={i} className={stateTone(severity)}>
             <Icon role="img" aria-label={severity} />
             <Advice>{capitalize(text)}</Advice>
-            <Advice>{next_step}</Advice>
+            <NextStep reason={reason} />
           </div>
         );
       })}
     </section>
+  );
+}
+
+function NextStep({ reason }: { reason: Health["reasons"][number] }) {
+  return (
+    <div className="step">
+      <Advice>{reason.next_step}</Advice>
+      <a href={reason.runbook} target="_blank" rel="noreferrer" title="Open the runbook">
+        {reason.code}
+      </a>
+      {reason.mutable && <MuteAction code={reason.code} />}
+    </div>
   );
 }
 

@@ -30,6 +30,11 @@ export async function health(d: Dashboard) {
   await d.heading("Healthy").waitFor();
   await d.see("3 of 3");
   await d.see("File data has no backup");
+  await d.act("Mute file-backup-old", { Note: "a <b>test</b>" });
+  await d.row("Muted warnings", "file-backup-old", "a <b>test</b>").waitFor();
+  await d.capture("health-muted");
+  await d.act("Unmute file-backup-old");
+  await d.page.getByRole("link", { name: "file-backup-old" }).waitFor();
   // The workload makes each chart show a value, and the arrow keys select an earlier one.
   for (const [name, value] of Object.entries({
     Throughput: /^[1-9].*B\/s$/,
