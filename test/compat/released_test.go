@@ -42,7 +42,9 @@ func TestReleasedDataIsFrozen(t *testing.T) {
 		wantListed(t, file, strings.Split(strings.TrimSuffix(released, "\n"), "\n"))
 	}
 	for _, l := range declaredLists {
-		wantListed(t, l.list, l.items(t, git("cat-file", "blob", lastRelease+":"+l.source)))
+		if git("ls-tree", "--full-tree", lastRelease, l.source) != "" { // The source may be newer.
+			wantListed(t, l.list, l.items(t, git("cat-file", "blob", lastRelease+":"+l.source)))
+		}
 	}
 }
 
