@@ -19,6 +19,8 @@ const (
 	ScanRestripe
 	// ScanRelocate reads all extents, to find shared stripes that must leave their groups.
 	ScanRelocate
+	// ScanSpace reads all stripes, to find out what holds the space. The leader runs it itself.
+	ScanSpace
 	scanKindEnd
 )
 
@@ -30,7 +32,7 @@ func (k ScanKind) String() string {
 	if !k.Valid() {
 		return "unknown"
 	}
-	return [...]string{"reclaim", "repair", "urgent", "restripe", "relocate"}[k-ScanReclaim]
+	return [...]string{"reclaim", "repair", "urgent", "restripe", "relocate", "space"}[k-ScanReclaim]
 }
 
 // Scan is the progress of the scans of one kind. The unit of Done and Total depends on the kind.

@@ -169,6 +169,7 @@ const accessTable = `
 	wire check_state        ----AS--
 	wire trace              ----AS--
 	wire monitor            ----AS--
+	wire space              ----AS--
 	wire raft               -----S--
 	wire snapshot           -----S--
 

@@ -54,6 +54,7 @@ var permissions = map[wire.Op]roles{
 	wire.OpReplication:  admins | servers | monitors, // monitors only for the status
 	wire.OpFetchState:   servers,
 	wire.OpMonitor:      admins | servers,
+	wire.OpSpace:        admins | servers,
 	wire.OpRestripe:     servers,
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/internal/backups"
+	"github.com/claudefs/claudefs/raftmeta/internal/census"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/deletefeed"
 	"github.com/claudefs/claudefs/raftmeta/internal/nameindex"
@@ -48,6 +49,7 @@ type leaderState struct {
 	dataKeys *auth.DataKeys
 	volumes  *volumes.Service
 	backups  *backups.Service
+	census   *census.Service
 	tenants  *tenants.Service
 
 	sessions sessionKeeper
@@ -96,6 +98,7 @@ func (l *loop) startLeading() error {
 		n.cfg.Observer.Elected(term)
 	}
 	n.background.Go(func() { ls.backups.Run(ctx) })
+	n.background.Go(func() { ls.census.Run(ctx) })
 	n.background.Go(func() { ls.loop.Run(ls.tasks()...) })
 	n.background.Go(func() { ls.volumes.Run(ctx) })
 	n.background.Go(func() { ls.meter.run(ctx) })
@@ -148,6 +151,12 @@ func (ls *leaderState) createServices(ctx context.Context, log serviceLog, raft 
 		Metrics: cfg.Metrics.volumes, Logger: cfg.Logger,
 	})
 	ls.tenants = tenants.New(log, tenants.Config{SyncSessions: ls.syncSelected, Isolate: cfg.Isolate, ReadExtents: cfg.ReadExtents})
+	ls.census = census.New(log, census.Config{
+		Applied: log.n.indexes.applied.Load, Now: cfg.Clock.Now,
+		Charge: func(progress cfs.Scan, cost time.Duration) time.Duration {
+			return ls.scans.Charge(cfg.NodeID, progress, min(cost+pageOverhead, maxPageCost), time.Now())
+		},
+	})
 	ls.backups = backups.New(log, backups.Config{
 		NodeID: cfg.NodeID, Site: cfg.Site, Term: term, Now: cfg.Clock.Now,
 		MasterKeys: cfg.MasterKeys, ReadTimeout: cfg.backupReadTimeout, Logger: cfg.Logger,

@@ -51,6 +51,8 @@ func (n *Node) route(ctx context.Context, r *wire.Request) (wire.Response, error
 		return n.auth.ServeAccessKeys(ctx, r)
 	case wire.OpBackup:
 		return n.serveBackup(ctx, r)
+	case wire.OpSpace:
+		return n.serveSpace(ctx, r)
 	case wire.OpKeys:
 		return n.serveKeys(ctx, r)
 	case wire.OpVolumes:

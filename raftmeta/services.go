@@ -65,6 +65,27 @@ func (n *Node) serveBackup(ctx context.Context, r *wire.Request) (wire.Response,
 	return wire.Response{}, err
 }
 
+// serveSpace serves wire.OpSpace.
+func (n *Node) serveSpace(ctx context.Context, r *wire.Request) (wire.Response, error) {
+	const op = "space"
+	var m wirepb.Space
+	if err := r.Decode(&m); err != nil {
+		return wire.Response{}, err
+	}
+	if err := n.confirm(ctx, op); err != nil {
+		return wire.Response{}, err
+	}
+	ls := n.leading.Load()
+	if ls == nil {
+		return wire.Response{}, n.notLeader(op)
+	}
+	reply, err := ls.census.Serve(ctx, &m)
+	if n.leading.Load() != ls {
+		err = n.notLeader(op)
+	}
+	return respond(reply, err)
+}
+
 // Backups returns the backup records that this replica has applied, oldest first.
 func (n *Node) Backups() ([]cfs.Backup, error) { return control.Read(n.raftLog, fsm.Backups) }
 

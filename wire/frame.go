@@ -70,6 +70,7 @@ const (
 
 	OpFetchState // FetchState, Snapshot with payload
 	OpMonitor    // Monitor, MonitorReply
+	OpSpace      // Space, SpaceReply
 	opEnd
 )
 
@@ -82,7 +83,7 @@ var opNames = [opEnd]string{
 	OpWatch: "watch", OpWaitLock: "wait_lock", OpTop: "top", OpEnrol: "enrol",
 	OpTrace: "trace", OpSlow: "slow", OpGateways: "gateways", OpAccessKeys: "access_keys",
 	OpBackup: "backup", OpVolumes: "volumes", OpKeys: "keys", OpReplication: "replication",
-	OpRestripe: "restripe", OpFetchState: "fetch_state", OpMonitor: "monitor",
+	OpRestripe: "restripe", OpFetchState: "fetch_state", OpMonitor: "monitor", OpSpace: "space",
 }
 
 // String is the operation's name in errors and metric labels.
