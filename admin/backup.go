@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -114,6 +115,27 @@ func (c *Client) Backups(ctx context.Context) ([]Backup, error) {
 func (c *Client) RemoveBackup(ctx context.Context, id uint64) error {
 	return c.callBackup(ctx, &wirepb.Backup{Action: wirepb.Backup_REMOVE, Id: id}, &wirepb.BackupReply{})
 }
+
+// RemoveOlderBackups removes the backups whose IDs are at most id, and returns them. It refuses
+// unless a newer backup is complete.
+func (c *Client) RemoveOlderBackups(ctx context.Context, id uint64) ([]Backup, error) {
+	all, err := c.Backups(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(all, func(b Backup) bool { return b.ID > id && b.isComplete() }) {
+		return nil, cfs.Errorf("", cfs.Conflict, `no complete backup is newer than %d: take one with "cfs admin backup --out FILE"`, id)
+	}
+	older := slices.DeleteFunc(all, func(b Backup) bool { return b.ID > id })
+	for i, b := range older {
+		if err := c.RemoveBackup(ctx, b.ID); err != nil && !errors.Is(err, cfs.NotFound) { // A schedule may be faster.
+			return older[:i], err
+		}
+	}
+	return older, nil
+}
+
+func (b Backup) isComplete() bool { return b.State == cfs.BackupComplete.String() }
 
 // checkBackups reports the servers whose backup schedule is failing.
 func (h *Health) checkBackups(v *survey) {

@@ -76,6 +76,8 @@ type Reason struct {
 	Path string `json:"path,omitempty"`
 	// Summary is set if Text may contain other names than Path. It is Text without them.
 	Summary string `json:"-"`
+	// AnonymousStep is set if NextStep may contain names. It is NextStep without them.
+	AnonymousStep string `json:"-"`
 }
 
 // report records the failure of a check, with the table's action as its next step. The caller may

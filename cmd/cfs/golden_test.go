@@ -57,6 +57,7 @@ func TestGolden(t *testing.T) {
 			"admin nodes":             object{"nodes": []admin.Node{}, "feature_level": 0},
 			"admin revoke":            text,
 			"admin scrub":             admin.ScrubResult{},
+			"admin space":             admin.SpaceAccount{},
 			"admin session expire":    text,
 			"admin sessions":          object{"sessions": []admin.Session{}},
 			"admin status":            admin.Status{},

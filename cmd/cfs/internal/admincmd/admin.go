@@ -43,7 +43,7 @@ func newCommand(config admin.Config) *cobra.Command {
 	cmd := &cobra.Command{Use: "admin", Short: "inspect and manage a cluster"}
 	f := addAdminFlags(cmd, config)
 	cmd.AddCommand(f.statusCommands()...)
-	cmd.AddCommand(f.deviceCommand(), f.voterCommand(), f.nodeCommand(), f.jobCommand(), f.scrubCommand(), f.fsckCommand(), f.lostCommand(), f.upgradeCommand(), f.redundancyCommand())
+	cmd.AddCommand(f.deviceCommand(), f.voterCommand(), f.nodeCommand(), f.jobCommand(), f.scrubCommand(), f.fsckCommand(), f.lostCommand(), f.spaceCommand(), f.upgradeCommand(), f.redundancyCommand())
 	cmd.AddCommand(f.volumeCommand(), f.snapshotCommand(), f.scanCommand(), f.replicationCommand(), f.sharedWritesCommand())
 	cmd.AddCommand(f.sessionsCommand(), f.sessionCommand(), f.topCommand(), f.traceCommand(), f.journalCommand(), f.backupCommand())
 	cmd.AddCommand(f.healthCommand(), f.eventsCommand(), f.forgetCommand(), f.bundleCommand())

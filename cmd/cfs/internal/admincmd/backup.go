@@ -55,13 +55,19 @@ func (f *adminFlags) backupCommand() *cobra.Command {
 	cmd.Flags().StringVar(&out, "out", "", "the new `FILE`, outside the cluster")
 	cmd.Flags().StringVar(&opt.KeyFile, "key-file", "", "`FILE` with 32 random bytes that encrypt the backup, if the cluster has no master key")
 	_ = cmd.MarkFlagRequired("out") // It fails only for an unknown flag.
+	var older bool
 	remove := f.command("remove ID", "free the space that a backup retains; its file can then no longer be restored in full", 1, func(r *adminRun) error {
 		id, err := strconv.ParseUint(r.args[0], 10, 64)
 		if err != nil {
 			return cli.Usage("", `invalid backup ID %q: want a number from "cfs admin backup list"`, r.args[0])
 		}
+		if older {
+			removed, err := r.RemoveOlderBackups(r.ctx, id)
+			return r.printMessage(fmt.Sprintf("removed %s; delete the files of manual ones", units.Count(len(removed), "backup")), err)
+		}
 		return r.printMessage(fmt.Sprintf("removed backup %d; delete its file", id), r.RemoveBackup(r.ctx, id))
 	})
+	remove.Flags().BoolVar(&older, "older", false, "also remove all older backups; refused unless a newer one is complete")
 	cmd.AddCommand(f.command("list", "list the backups and the space that each retains", 0, listBackups), remove, f.backupVerifyCommand())
 	return cmd
 }
