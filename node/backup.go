@@ -46,6 +46,9 @@ type BackupSchedule struct {
 	Keep  int           // scheduled backups in the whole cluster; 0 for DefaultBackupKeep
 	// KeyFile holds the key that encrypts them, if the cluster has no master key.
 	KeyFile string
+	// GiveWay replaces all scheduled backups with a new one if the cluster is short of space and they
+	// retain some. It never does so while reclaim is held, or data is lost or unreadable.
+	GiveWay bool
 }
 
 // backupScheduler runs a server's BackupSchedule.
@@ -59,6 +62,8 @@ type backupScheduler struct {
 	// newest is the ID of the newest scheduled backup, first seen at newestSeen.
 	newest     uint64
 	newestSeen time.Time
+
+	nextGiveWay time.Time // the earliest time at which giveWay takes a backup
 }
 
 // newBackupScheduler checks the schedule and loads its key.
@@ -168,11 +173,14 @@ func (b *backupScheduler) round(ctx context.Context) error {
 		return err
 	}
 	if b.due(records) {
-		if err := b.take(ctx, m); err != nil {
+		if _, _, err := b.take(ctx, m, b.newest); err != nil {
 			return err
 		}
 	}
-	return b.prune(ctx, m)
+	if b.GiveWay {
+		err = b.giveWay(ctx, m)
+	}
+	return errors.Join(err, b.prune(ctx, m))
 }
 
 // query is a backup.Querier.
@@ -210,19 +218,32 @@ func (b *backupScheduler) call(ctx context.Context, req *wirepb.Backup, reply *w
 	return b.n.leader.call(ctx, wire.OpBackup, req, reply)
 }
 
-// take takes a backup, unless another server does so first. It does not create the directory, which
-// may be missing because its volume is not mounted.
-func (b *backupScheduler) take(ctx context.Context, m *cfs.Map) error {
+// take takes a backup. The ID is 0 if another server has taken one since the backup after. take
+// does not create the directory, which may be missing because its volume is not mounted.
+func (b *backupScheduler) take(ctx context.Context, m *cfs.Map, after uint64) (id uint64, path string, _ error) {
 	name := fmt.Sprintf("%s-%s-node%d%s", m.ClusterID, b.n.cfg.now().UTC().Format("20060102T150405.000Z"), b.n.cfg.NodeID, backupSuffix)
-	path := filepath.Join(b.Dir, name)
-	_, err := backup.Take(ctx, b.call, backup.Request{
-		Path: path, Name: fmt.Sprintf("node %d:%s", b.n.cfg.NodeID, path), Key: b.key, Scheduled: true, After: b.newest,
+	path = filepath.Join(b.Dir, name)
+	result, err := backup.Take(ctx, b.call, backup.Request{
+		Path: path, Name: fmt.Sprintf("node %d:%s", b.n.cfg.NodeID, path), Key: b.key, Scheduled: true, After: after,
 		Query: b.query,
 	})
 	if cfs.KindOf(err) == cfs.Exists {
-		return nil
+		return 0, "", nil
+	} else if err != nil {
+		return 0, "", err
 	}
-	return err
+	return result.ID, path, nil
+}
+
+// remove removes backups' records, unless another server does so first.
+func (b *backupScheduler) remove(ctx context.Context, records []cfs.Backup) error {
+	for _, r := range records {
+		err := b.call(ctx, &wirepb.Backup{Action: wirepb.Backup_REMOVE, Id: r.ID}, &wirepb.BackupReply{})
+		if err != nil && cfs.KindOf(err) != cfs.NotFound {
+			return err
+		}
+	}
+	return nil
 }
 
 // prune removes the oldest records beyond Keep, and then the files that have no record.
@@ -237,15 +258,12 @@ func (b *backupScheduler) prune(ctx context.Context, m *cfs.Map) error {
 	if err != nil {
 		return err
 	}
-	kept := map[uint64]bool{}
+	kept, surplus := map[uint64]bool{}, max(0, len(records)-b.Keep)
 	for i, r := range records {
-		if kept[r.ID] = i >= len(records)-b.Keep; kept[r.ID] {
-			continue
-		}
-		err := b.call(ctx, &wirepb.Backup{Action: wirepb.Backup_REMOVE, Id: r.ID}, &wirepb.BackupReply{})
-		if err != nil && cfs.KindOf(err) != cfs.NotFound {
-			return err
-		}
+		kept[r.ID] = i >= surplus
+	}
+	if err := b.remove(ctx, records[:surplus]); err != nil {
+		return err
 	}
 	for _, e := range entries {
 		path := filepath.Join(b.Dir, e.Name())

@@ -20,6 +20,7 @@ func (f *flags) addBackupSchedule(fl *pflag.FlagSet) {
 	fl.StringVar(&b.Dir, "backup-dir", "", "write scheduled metadata backups to this existing `DIR`, which must outlive the data directories")
 	fl.DurationVar(&b.Every, "backup-every", 0, fmt.Sprintf("interval between scheduled backups (default %v)", node.DefaultBackupEvery))
 	fl.IntVar(&b.Keep, "backup-keep", 0, fmt.Sprintf("scheduled backups that the cluster keeps (default %d)", node.DefaultBackupKeep))
+	fl.BoolVar(&b.GiveWay, "backup-give-way", false, "if less than an eighth of the space is free, take a new backup and remove the older scheduled ones")
 	fl.StringVar(&b.KeyFile, "backup-key-file", "", "`FILE` with 32 random bytes that encrypt scheduled backups, if there is no master key")
 }
 
