@@ -92,6 +92,7 @@ func TestEveryRoute(t *testing.T) {
 
 		{"health", "", 200, `cfs admin voter add`},
 		{"status", "", 200, `"cluster_id":"test"`},
+		{"space", "", 200, `"title":"live files"`},
 		{"status?omit_groups=true", "", 200, `"groups":[]`},
 		{"load", "", 200, `"samples":[`},
 		{"clients", "", 200, `"clients":[`},

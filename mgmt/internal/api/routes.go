@@ -22,6 +22,7 @@ func Routes() []Route {
 		change("health/mute", Admin, "Hide the warnings of a check, and silence its alert.", onCluster(muteCheck)),
 		change("health/unmute", Admin, "End the mute of a check.", onCluster(unmuteCheck)),
 		get("status", Reader, "Get the cluster's health, space, nodes, devices and jobs.", onCluster(status)),
+		get("space", Reader, "Get what holds the space on the devices, and what each action would free.", onCluster(space)),
 		get("load", Reader, "Get the throughput, operation rate and latency of the last ten minutes.", loadHistory),
 		get("top", Reader, "Measure the load for one second, with the busiest directories.", onCluster(top)),
 		get("clients", Reader, "List the clients and the active users, with their rates.", onCluster(listClients)),

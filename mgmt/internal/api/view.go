@@ -131,7 +131,7 @@ func (v *view) redactPaths(s *admin.Status) *admin.Status {
 		if at := slices.Index(h.Warnings, r.Text); at >= 0 {
 			h.Warnings[at] = text
 		}
-		h.Reasons[i].Text = text
+		h.Reasons[i].Text, h.Reasons[i].NextStep = text, cmp.Or(r.AnonymousStep, r.NextStep)
 	}
 	return &redacted
 }

@@ -58,6 +58,7 @@ func TestStatusPathsAreRedacted(t *testing.T) {
 	for dir, mentions := range map[string]int{"/open/dir": 4, "/closed/dir": 0} {
 		text := fmt.Sprintf(`schedule "secret" of %q is failing: it was set for "/closed/secret"`, dir)
 		reason := admin.Reason{Text: text, Path: dir, Summary: fmt.Sprintf("a schedule of %q is failing", dir)}
+		reason.NextStep, reason.AnonymousStep = "Delete the snapshot secret.", "Delete a snapshot."
 		s := &admin.Status{
 			FileBackup: &admin.FileBackup{LastNS: 12345, Path: dir},
 			Health:     admin.Health{Warnings: []string{text}, Reasons: []admin.Reason{reason}},
@@ -74,6 +75,6 @@ func TestStatusPathsAreRedacted(t *testing.T) {
 			}
 		}
 		check(userView(), map[string]int{dir: mentions, "secret": 0, "is failing": 2, "12345": 1})
-		check(&view{all: true}, map[string]int{dir: 4, "secret": 4})
+		check(&view{all: true}, map[string]int{dir: 4, "secret": 5})
 	}
 }

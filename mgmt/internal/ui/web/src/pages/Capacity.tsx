@@ -14,6 +14,7 @@ import { Treemap } from "../components/Treemap";
 import { bytes, count, plural } from "../lib/format";
 import { href, useRoute } from "../lib/route";
 import { seriesColor } from "../lib/theme";
+import { SpaceAccount } from "./SpaceAccount";
 
 /** A row of the children report or the top-users report. */
 interface Usage {
@@ -28,6 +29,7 @@ interface Usage {
 
 const maxRows = 100;
 const pageSize = 10;
+const accountRefreshMS = 10_000;
 
 /** Returns a report's rows, largest first, except that the sum of the rest is last. */
 function usageOf({ columns, rows }: QueryResult): Usage[] {
@@ -56,12 +58,13 @@ export function CapacityPage() {
   // A report can scan the whole index, which is too costly to repeat unasked.
   const children = useGet("report", { name: "children", path, limit: maxRows }, onDemand);
   const users = useGet("report", { name: "top-users", path, limit: maxRows }, onDemand);
+  const account = useGet("space", undefined, { refreshInterval: accountRefreshMS });
   return (
     <>
       <PageHeader title="Capacity">
         <FreeSpace />
         <IndexState />
-        <RefreshButton resources={[children, users]} />
+        <RefreshButton resources={[children, users, account]} />
       </PageHeader>
       <Card
         title={<Breadcrumbs path={path} />}
@@ -81,6 +84,7 @@ export function CapacityPage() {
           </Card>
         </div>
       )}
+      {path === "/" && <SpaceAccount account={account} />}
     </>
   );
 }
