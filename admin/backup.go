@@ -128,7 +128,8 @@ func (c *Client) RemoveOlderBackups(ctx context.Context, id uint64) ([]Backup, e
 	}
 	older := slices.DeleteFunc(all, func(b Backup) bool { return b.ID > id })
 	for i, b := range older {
-		if err := c.RemoveBackup(ctx, b.ID); err != nil && !errors.Is(err, cfs.NotFound) { // A schedule may be faster.
+		// A schedule may have removed it meanwhile.
+		if err := c.RemoveBackup(ctx, b.ID); err != nil && !errors.Is(err, cfs.NotFound) {
 			return older[:i], err
 		}
 	}

@@ -184,6 +184,7 @@ func (c *Client) Status(ctx context.Context) (*Status, error) {
 		Security: describeSecurity(v.Map), Layout: newLayout(v.Map), Jobs: newJobs(v.Map, time.Now()),
 		Nodes: newNodes(v.State, v.servers), Devices: newDevices(v.State, v.servers), Groups: newGroups(v.State),
 	}
+	c.adviseOnSpace(ctx, v, &s.Health)
 	s.Space, s.Notes = newSpace(r.Statfs, s.Devices, s.Groups), newNotes(s.Devices)
 	s.Backups = BackupSummary{Count: int(r.Backups), LastNS: r.LastBackupNs, HeldBytes: r.BackupHeldBytes}
 	s.FileBackup = newFileBackup(r)

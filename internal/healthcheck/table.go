@@ -2,7 +2,7 @@ package healthcheck
 
 // The actions that several checks share.
 const (
-	actionSpace         = `Delete files or snapshots, or add a device with "cfs admin device add PATH --node NODE".`
+	actionSpace         = `Delete files, snapshots or older metadata backups, as "cfs admin space" shows, or add a device with "cfs admin device add PATH --node NODE".`
 	actionMetadataSpace = "Free space on the disk of the server's data directory, or delete files and snapshots."
 	actionElection      = "Wait a few seconds for an election. If this lasts, check the voters' logs and the network between them."
 	actionLink          = "Check the routes, firewalls and MTU between the two machines."

@@ -16,7 +16,7 @@ import (
 )
 
 // adviceOf waits for a health state, and returns the commands in its first next step.
-func adviceOf(t *testing.T, c *cluster.Cluster, state cfsadmin.HealthState, text string) (commands []string) {
+func adviceOf(t *testing.T, c *cluster.Cluster, state cfsadmin.HealthState, text string) []string {
 	t.Helper()
 	var status cfsadmin.Status
 	testkit.Eventually(t, fmt.Sprintf("the cluster is %s, and advises %q", state, text), func() bool {
@@ -25,10 +25,16 @@ func adviceOf(t *testing.T, c *cluster.Cluster, state cfsadmin.HealthState, text
 		return c.AdminJSON(t.Context(), &status, "status") == nil && h.State == state &&
 			(text == "" || strings.Contains(h.Reasons[0].NextStep, text))
 	})
-	if text != "" {
-		for _, match := range regexp.MustCompile(`"cfs ([^"]*)"`).FindAllStringSubmatch(status.Health.Reasons[0].NextStep, -1) {
-			commands = append(commands, match[1])
-		}
+	if text == "" {
+		return nil
+	}
+	return commandsIn(status.Health.Reasons[0].NextStep)
+}
+
+// commandsIn returns the arguments of each command that a next step quotes.
+func commandsIn(step string) (commands []string) {
+	for _, match := range regexp.MustCompile(`"cfs ([^"]*)"`).FindAllStringSubmatch(step, -1) {
+		commands = append(commands, match[1])
 	}
 	return commands
 }
