@@ -101,7 +101,10 @@ export async function capacity(d: Dashboard) {
     await d.row("By directory", "home", "8").waitFor({ timeout: 1000 });
   });
   await d.row("By user", "uid 61001").waitFor();
-  await d.row("On the devices", "live files", "MiB").waitFor();
+  await d
+    .row("On the devices", "live files")
+    .getByText(/^[1-9].* MiB$/)
+    .waitFor();
   await d.capture("capacity");
 
   const treemap = d.page.getByRole("group", { name: "Treemap" });
