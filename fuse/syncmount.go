@@ -8,6 +8,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 )
 
 // syncInodes commits each attribute change before it returns, for Options.Sync. No other operation
@@ -58,6 +59,10 @@ func (fs *fileSystem) SyncFS(cancel <-chan struct{}, h *gofuse.InHeader) gofuse.
 	}
 	return r.end(fs.guard.checkSyncFS(r))
 }
+
+// Backlog is client.Client.Backlog, including the files that the kernel writes to the cache
+// directory.
+func (s *Server) Backlog() client.Backlog { return s.client.Backlog(s.fs.pass.WrittenInodes()) }
 
 func syncMount(r *request) error {
 	err := errors.Join(r.fs.pass.PushAll(r), r.fs.SyncAll(r))

@@ -20,6 +20,16 @@ const (
 // AnyWritten reports whether any inode is under write passthrough.
 func (m *Manager) AnyWritten() bool { return m != nil && m.written.Load() > 0 }
 
+// WrittenInodes returns the inodes that are under write passthrough.
+func (m *Manager) WrittenInodes() (written []cfs.Ino) {
+	if m.AnyWritten() {
+		for _, ino := range m.Inodes() {
+			m.withWritten(ino, func(*pin) { written = append(written, ino) })
+		}
+	}
+	return written
+}
+
 // withWritten calls fn with the inode locked, if it is under write passthrough.
 func (m *Manager) withWritten(ino cfs.Ino, fn func(*pin)) {
 	if m.AnyWritten() {
