@@ -214,8 +214,8 @@ func (fs *fileSystem) setBare(ino cfs.Ino) { fs.setAbsent(&fs.bare, ino, fs.mark
 // GetXAttr copies a value to dest; an empty dest asks for its size alone.
 func (fs *fileSystem) GetXAttr(cancel <-chan struct{}, h *gofuse.InHeader, name string, dest []byte) (uint32, gofuse.Status) {
 	r := fs.begin(opGetXattr, cancel, h)
-	if name == mountctl.BtimeXattr {
-		return fs.getBtime(r, dest)
+	if name == mountctl.BtimeXattr || name == mountctl.VolumeXattr {
+		return fs.getAttrXattr(r, name, dest)
 	}
 	if err := checkXattr(name); err != nil {
 		return 0, r.end(err)

@@ -135,11 +135,14 @@ func fsid(name string, identity cfs.UUID) uint64 {
 	return max(binary.LittleEndian.Uint64(sum[:]), 1)
 }
 
-// getBtime serves a read of mountctl.BtimeXattr.
-func (fs *fileSystem) getBtime(r *request, dest []byte) (uint32, gofuse.Status) {
+// getAttrXattr serves a read of mountctl.BtimeXattr or mountctl.VolumeXattr.
+func (fs *fileSystem) getAttrXattr(r *request, name string, dest []byte) (uint32, gofuse.Status) {
 	a, err := fs.inodes.GetAttr(r, r.node)
 	if err != nil {
 		return 0, r.end(gone(err))
+	}
+	if name == mountctl.VolumeXattr {
+		return r.copyOut(dest, binary.NativeEndian.AppendUint64(nil, uint64(a.Volume)))
 	}
 	return r.copyOut(dest, mountctl.EncodeBtime(a.BtimeNS))
 }

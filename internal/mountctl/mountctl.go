@@ -13,6 +13,9 @@ const Version = 1
 // BtimeXattr is an unlisted, read-only extended attribute that holds an inode's birth time.
 const BtimeXattr = "system.claudefs.btime"
 
+// VolumeXattr is like BtimeXattr, and holds the ID of an inode's volume.
+const VolumeXattr = "system.claudefs.volume"
+
 // SnapshotsPerCall is the number of snapshots that fit one reply.
 const SnapshotsPerCall = 56
 
