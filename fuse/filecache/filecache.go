@@ -187,6 +187,9 @@ func checkOwner(op, dir, cluster string) error {
 		if n.Name() == "lost+found" && n.IsDir() { // dir is the root of a file system
 			continue
 		}
+		if n.Name() == cachectl.NestedDir && n.IsDir() {
+			continue
+		}
 		if n.Name() != lockFile && !strings.HasPrefix(n.Name(), durable.TempPrefix) { // what a crash here leaves
 			return cfs.Errorf(op, cfs.Exists, "not empty (contains %q) and not a ClaudeFS cache: choose another directory", n.Name())
 		}

@@ -9,6 +9,9 @@ const (
 	BlockBytes = 4 << 10
 )
 
+// NestedDir is the subdirectory of a cache directory that may hold the caches of other mounts.
+const NestedDir = "generations"
+
 // Command is an ioctl request number.
 type Command uint32
 
