@@ -7,5 +7,8 @@
 //	k, err := mountkeep.Hold("0:57")
 //	defer k.Close()
 //
+// The directory also has the mount's [Settings], and a socket on which the daemon of a mount with
+// --keep-mounted reports its [Status].
+//
 // A mount is named by its device number, as in /proc/self/mountinfo.
 package mountkeep

@@ -197,6 +197,8 @@ func (d *Daemon) serve(ctx context.Context, ready func()) error {
 	d.saveSettings()
 	listener := d.listenForTakeovers()
 	defer listener.Close()
+	stopStatus := d.serveStatus()
+	defer func() { stopStatus() }()
 	ready()
 	for departed := d.server.Departed(); ; {
 		select {
@@ -220,7 +222,8 @@ func (d *Daemon) serve(ctx context.Context, ready func()) error {
 			if err := d.handOver(ctx, next); err != nil || d.server == nil {
 				return err
 			}
-			departed = d.server.Departed()
+			stopStatus() // The server and the client may be new.
+			departed, stopStatus = d.server.Departed(), d.serveStatus()
 		}
 	}
 }

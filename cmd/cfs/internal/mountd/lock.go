@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
 
@@ -57,6 +58,9 @@ func lockPath(dev string) string {
 	}
 	return filepath.Join(dir, "mount-"+dev)
 }
+
+// dev returns the device number of a lock's mount, as mountDev does.
+func (l *mountLock) dev() string { return strings.TrimPrefix(filepath.Base(l.path), "mount-") }
 
 // socketPath returns the path of the takeover socket that belongs to a lock file.
 func socketPath(lock string) string { return lock + ".sock" }

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -23,14 +22,6 @@ import (
 // exitTimeout is how long a daemon that has just been killed may still hold its lock.
 const exitTimeout = 3 * time.Second
 
-// savedSettings are what a recovery must share with the daemon that has exited.
-type savedSettings struct {
-	Fixed map[string]string `json:"fixed"`
-	Root  cfs.Ino           `json:"root"`
-}
-
-func settingsPath(lock string) string { return filepath.Join(keepDir(lock), "settings.json") }
-
 // keepDir is mountkeep.Dir for a lock file.
 func keepDir(lock string) string { return lock + ".d" }
 
@@ -42,8 +33,8 @@ func (d *Daemon) saveSettings() {
 		_ = os.RemoveAll(keepDir(d.lock.path)) // An earlier mount may have had this device number.
 		return
 	}
-	raw, err := json.Marshal(savedSettings{d.cfg.fixedSettings(d.client), d.cfg.Options.Root})
-	if err = cmp.Or(err, durable.Replace(settingsPath(d.lock.path), raw)); err != nil {
+	raw, err := json.Marshal(mountkeep.Settings{Fixed: d.cfg.fixedSettings(d.client), Root: uint64(d.cfg.Options.Root)})
+	if err = cmp.Or(err, durable.Replace(mountkeep.SettingsPath(d.lock.dev()), raw)); err != nil {
 		d.log.Warn("the mount will not survive a crash of its daemon", "err", err)
 	}
 }
@@ -95,15 +86,14 @@ func (o *orphan) discard(log *slog.Logger, cause error) error {
 
 // adopt serves an orphan with the daemon's client, or discards it if that is impossible.
 func (d *Daemon) adopt(ctx context.Context, o *orphan) error {
-	var saved savedSettings
-	raw, err := os.ReadFile(settingsPath(o.lock.path))
-	if err = cmp.Or(err, json.Unmarshal(raw, &saved)); err == nil {
+	saved, err := mountkeep.ReadSettings(o.dev)
+	if err == nil {
 		err = compareSettings(saved.Fixed, d.cfg.fixedSettings(d.client))
 	}
 	if err != nil || !d.cfg.recoverable() {
 		return o.discard(d.log, cmp.Or(err, errors.New("a recovery needs --transport dev")))
 	}
-	d.point, d.cfg.Options.Root = o.point, saved.Root
+	d.point, d.cfg.Options.Root = o.point, cfs.Ino(saved.Root)
 	ctx, cancel := context.WithTimeout(ctx, takeover.ResumeTimeout)
 	defer cancel()
 	switch d.server, err = fuse.Recover(ctx, d.fuseConfig(), strings.Replace(o.dev, "-", ":", 1), o.keeper.FD()); cfs.KindOf(err) {
@@ -116,11 +106,17 @@ func (d *Daemon) adopt(ctx context.Context, o *orphan) error {
 	return err
 }
 
-// leave stops serving the mount, and keeps it in place for a successor.
+// leave stops serving the mount, and keeps it in place for a successor. The session ends
+// too, unless the successor needs it for open files and their locks.
 func (d *Daemon) leave() error {
 	ctx, cancel := context.WithTimeout(context.Background(), takeover.SuspendTimeout)
 	defer cancel()
 	err := d.server.Leave(ctx)
+	if err == nil && d.client.SessionLive() && d.client.Backlog(nil).OpenInodes == 0 {
+		if err := d.endSession(d.client.Session()); err != nil {
+			d.log.Warn("all data is committed, but the session is left to expire", "err", err)
+		}
+	}
 	d.client, d.server, d.lock = nil, nil, nil
 	if err != nil {
 		return cfs.Errorf("final flush", cfs.KindOf(err), "data may be lost: %w", err)

@@ -150,14 +150,19 @@ func (c *Config) fixedSettings(cl *client.Client) map[string]string {
 func (d *Daemon) probeCluster(ctx context.Context) (map[string]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, d.cfg.Timeout)
 	defer cancel()
-	cl, err := client.New(ctx, client.Config{
-		Servers: clientcmd.WithKnownServers(d.cfg.Store, d.cfg.Servers), ClusterID: d.cfg.ClusterID, TLS: identity.TLS(d.cfg.Store),
-		Name: pki.ThisMachine() + ":takeover", Logger: d.log.With("part", "client"),
-	})
+	cl, err := d.connectBriefly(ctx, "takeover")
 	if err != nil {
 		return nil, explainConnect(err)
 	}
 	return d.cfg.fixedSettings(cl), cl.Close(ctx)
+}
+
+// connectBriefly opens a session that does not serve the mount.
+func (d *Daemon) connectBriefly(ctx context.Context, purpose string) (*client.Client, error) {
+	return client.New(ctx, client.Config{
+		Servers: clientcmd.WithKnownServers(d.cfg.Store, d.cfg.Servers), ClusterID: d.cfg.ClusterID, TLS: identity.TLS(d.cfg.Store),
+		Name: pki.ThisMachine() + ":" + purpose, Logger: d.log.With("part", "client"),
+	})
 }
 
 func compareSettings(running, own map[string]string) error {
