@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/cmd/internal/mountspec"
 	"github.com/claudefs/claudefs/fuse"
 )
 
@@ -50,23 +51,6 @@ var otherOptions = []string{
 // contextOptions are the SELinux options. The kernel interprets them.
 var contextOptions = []string{"context", "fscontext", "defcontext", "rootcontext"}
 
-// splitOptions splits a list of options at the commas that are outside double quotes. It drops
-// empty options.
-func splitOptions(text string) []string {
-	var words []string
-	start, quoted := 0, false
-	for i, r := range text + "," {
-		quoted = quoted != (r == '"')
-		if r == ',' && !quoted {
-			if i > start {
-				words = append(words, text[start:i])
-			}
-			start = i + 1
-		}
-	}
-	return words
-}
-
 // startingFlags are flags that are no options: they say how and where to start.
 var startingFlags = []string{"server", "source", "path", "options", "foreground", "takeover", "ready-fd", "help"}
 
@@ -75,7 +59,7 @@ func (f *mountFlags) apply(fl *pflag.FlagSet, text string, sloppy bool) error {
 	if strings.Count(text, `"`)%2 != 0 {
 		return cli.Usage("options", "missing closing quote")
 	}
-	for _, word := range splitOptions(text) {
+	for _, word := range mountspec.SplitOptions(text) {
 		name, value, valued := strings.Cut(word, "=")
 		if slices.Contains(otherOptions, name) || strings.HasPrefix(name, "x-") || strings.HasPrefix(name, "X-") {
 			continue
@@ -97,7 +81,7 @@ func (f *mountFlags) apply(fl *pflag.FlagSet, text string, sloppy bool) error {
 // the kernel's own among them, so that those that would be new are not known from them.
 func remount(point, text string) error {
 	var o fuse.Options
-	for _, name := range splitOptions(text) {
+	for _, name := range mountspec.SplitOptions(text) {
 		if set := plainOptions[name]; set != nil {
 			set(&o)
 		}
