@@ -37,6 +37,7 @@ type Request struct {
 	// Source is the snapshot to clone. Without a name it selects the volume's current content, and
 	// if it is zero the new volume is empty.
 	Source handle.Snapshot
+	Claim  Claim
 }
 
 func (r Request) isClone() bool { return r.Source != handle.Snapshot{} }
@@ -61,6 +62,7 @@ type build struct {
 	Request
 	name      string    // in the staging directory
 	requested time.Time // guarded by Provisioner.mu
+	need      usage     // of a clone; likewise
 	cancel    context.CancelFunc
 
 	done    chan struct{} // closed when the fields below are final
@@ -169,7 +171,7 @@ func (p *Provisioner) runBuild(ctx context.Context, b *build, class dir) (err er
 	if err != nil {
 		return err
 	}
-	return p.writeRecord(ctx, v.Ino, record{Bytes: b.size, Source: b.sourceID()})
+	return p.writeRecord(ctx, v.Ino, record{Bytes: b.size, Source: b.sourceID(), Claim: b.Claim})
 }
 
 func (p *Provisioner) createEmpty(ctx context.Context, b *build, at string) (*admin.Volume, error) {
@@ -199,10 +201,25 @@ func (p *Provisioner) createClone(ctx context.Context, b *build, at string) (*ad
 	return p.admin.SetQuota(ctx, at, cfs.Quota{Bytes: uint64(b.size)})
 }
 
-// cloneSource returns the snapshot to copy. The collector deletes a temporary one.
-func (p *Provisioner) cloneSource(ctx context.Context, b *build) (Snapshot, error) {
+// cloneSource admits a clone, and returns the snapshot to copy. The collector deletes a temporary
+// one.
+func (p *Provisioner) cloneSource(ctx context.Context, b *build) (s Snapshot, err error) {
+	var need usage
 	if b.Source.Name != "" {
-		return p.findSnapshot(ctx, b.Source)
+		if s, err = p.findSnapshot(ctx, b.Source); err == nil {
+			need, err = p.recordedUsage(ctx, s)
+		}
+	} else {
+		var v volume
+		if v, err = p.find(ctx, b.Source.Volume); err == nil {
+			need, err = p.usageOf(ctx, v)
+		}
+	}
+	if err == nil {
+		err = p.admitClone(ctx, b, need)
+	}
+	if err != nil || b.Source.Name != "" {
+		return s, err
 	}
 	return p.takeSnapshot(ctx, handle.Snapshot{Volume: b.Source.Volume, Name: clonePrefix + b.name})
 }

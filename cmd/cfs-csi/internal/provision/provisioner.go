@@ -27,6 +27,13 @@ const (
 type record struct {
 	Bytes  int64  `json:"bytes"`            // 0 if there is no limit
 	Source string `json:"source,omitempty"` // the ID of the cloned volume or snapshot
+	Claim
+}
+
+// Claim names the Kubernetes object for which a volume was created, if that is known.
+type Claim struct {
+	Namespace string `json:"namespace,omitempty"`
+	Name      string `json:"claim,omitempty"`
 }
 
 // Provisioner manages the dynamic volumes of some classes. Its methods are idempotent. The caller

@@ -98,6 +98,11 @@ func (p *Provisioner) takeSnapshot(ctx context.Context, id handle.Snapshot) (Sna
 	if err != nil {
 		return Snapshot{}, err
 	}
+	if !strings.HasPrefix(id.Name, clonePrefix) {
+		if err := p.recordUsage(ctx, v, id.Name); err != nil { // The site may be read-only.
+			p.cfg.Logger.Info("cannot record the size of a snapshot", "snapshot", id, "err", err)
+		}
+	}
 	s, err := p.admin.CreateSnapshot(ctx, v.path, id.Name)
 	if err != nil {
 		return Snapshot{}, err
