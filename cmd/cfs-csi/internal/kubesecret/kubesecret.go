@@ -15,6 +15,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
+	"encoding/pem"
 	"fmt"
 	"io"
 	"maps"
@@ -68,10 +69,15 @@ func InCluster(name, dir string) (*Secret, error) {
 	}, nil
 }
 
-// Load copies the Secret's identity into the directory, unless that has one, which may be newer.
+// Load copies the Secret's identity into the directory, unless that has a newer one. Replicas share
+// one token, so all but one get their certificate this way.
 func (s *Secret) Load(ctx context.Context) error {
-	if err := s.request(ctx, http.MethodGet, nil); err != nil || pki.Exists(s.dir) || len(s.stored.Data[pki.CertFile]) == 0 {
+	if err := s.request(ctx, http.MethodGet, nil); err != nil || len(s.stored.Data[pki.CertFile]) == 0 {
 		return err
+	}
+	own, err := os.ReadFile(filepath.Join(s.dir, pki.CertFile))
+	if err == nil && !issuedAt(s.stored.Data[pki.CertFile]).After(issuedAt(own)) {
+		return nil
 	}
 	for _, name := range identityFiles {
 		if err := durable.Replace(filepath.Join(s.dir, name), s.stored.Data[name]); err != nil {
@@ -79,6 +85,16 @@ func (s *Secret) Load(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// issuedAt returns the start of a certificate's validity, or zero if it cannot be parsed.
+func issuedAt(text []byte) time.Time {
+	if block, _ := pem.Decode(text); block != nil {
+		if cert, err := x509.ParseCertificate(block.Bytes); err == nil {
+			return cert.NotBefore
+		}
+	}
+	return time.Time{}
 }
 
 // Save copies the directory's identity into the Secret, if it has changed.
