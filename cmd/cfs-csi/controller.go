@@ -38,6 +38,7 @@ type controllerFlags struct {
 	classes  []string
 	secret   string
 	identity clientcmd.Identity
+	metrics  serveMetrics
 }
 
 func newControllerCmd() *cobra.Command {
@@ -50,6 +51,7 @@ func newControllerCmd() *cobra.Command {
 	fl.StringVar(&f.secret, "identity-secret", "", "existing Kubernetes Secret that keeps a copy of --identity-dir")
 	f.identity.Add(fl)
 	f.identity.AddToken(fl)
+	f.metrics = addMetrics(cmd)
 	return setAction(cmd, f.run, "socket", "server", "class")
 }
 
@@ -58,6 +60,11 @@ func (f *controllerFlags) run(ctx context.Context, log *slog.Logger) error {
 	if err != nil {
 		return cli.Usage("--class", "%v", err)
 	}
+	reg, stop, err := f.metrics(log)
+	if err != nil {
+		return err
+	}
+	defer stop()
 	starting, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	secret, err := f.loadSecret(starting)
@@ -82,7 +89,7 @@ func (f *controllerFlags) run(ctx context.Context, log *slog.Logger) error {
 	if err != nil {
 		return clientcmd.ExplainDial(err)
 	}
-	return errors.Join(driver.ServeController(ctx, f.socket, volumes, log), volumes.Close())
+	return errors.Join(driver.ServeController(ctx, f.socket, volumes, reg, log), volumes.Close())
 }
 
 func parseClasses(args []string) (map[string]string, error) {

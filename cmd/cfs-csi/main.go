@@ -16,7 +16,7 @@ func main() { os.Exit(cli.Main(newRoot())) }
 
 func newRoot() *cobra.Command {
 	root := &cobra.Command{Use: "cfs-csi", Short: "the CSI driver of ClaudeFS, which its Helm chart runs"}
-	root.AddCommand(newControllerCmd(), newNodeCmd(), newMountCmd())
+	root.AddCommand(newControllerCmd(), newNodeCmd(), newMountCmd(), newProbeCmd())
 	return root
 }
 

@@ -6,10 +6,12 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/claudefs/claudefs/cmd/cfs-csi/internal/driver"
+	"github.com/claudefs/claudefs/cmd/cfs-csi/internal/generation"
 	"github.com/claudefs/claudefs/cmd/cfs-csi/internal/handle"
 	"github.com/claudefs/claudefs/cmd/cfs-csi/internal/supervisor"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
@@ -21,12 +23,17 @@ func newNodeCmd() *cobra.Command {
 	cmd.Flags().StringVar(&cfg.Socket, "socket", "", "unix socket to serve on, in kubelet's plugins_registry")
 	cmd.Flags().StringVar(&cfg.NodeID, "node-name", "", "name of this Kubernetes node")
 	cmd.Flags().DurationVar(&cfg.Linger, "linger", 0, "after SIGTERM, how long to keep holding mounts that have no daemon")
-	mountDir := addMountDir(cmd)
+	mountDir, metrics := addMountDir(cmd), addMetrics(cmd)
 	return setAction(cmd, func(ctx context.Context, log *slog.Logger) (err error) {
 		if cfg.MountDir, err = mountDir(); err != nil {
 			return err
 		}
-		cfg.Logger = log
+		reg, stop, err := metrics(log)
+		if err != nil {
+			return err
+		}
+		defer stop()
+		cfg.Metrics, cfg.Logger = reg, log
 		return driver.ServeNode(ctx, cfg)
 	}, "socket", "node-name", "mount-dir")
 }
@@ -36,7 +43,8 @@ func newMountCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "mount CLASS -- FLAG...", Short: `keep a class mounted on this node, with the given flags of "cfs mount"`, Args: cobra.MinimumNArgs(1),
 	}
-	cmd.Flags().StringVar(&cfg.ReadyFile, "ready-file", "", "file to create when the mount is served")
+	cmd.Flags().StringVar(&cfg.ReadyFile, "ready-file", "", "file that exists while the mount for new pods has a live session")
+	cmd.Flags().DurationVar(&cfg.AbortAfter, "abort-after", 2*time.Minute, "abort a mount with earlier settings that cannot be recovered for this long, so that its pods can end")
 	mountDir := addMountDir(cmd)
 	return setAction(cmd, func(ctx context.Context, log *slog.Logger) error {
 		args := cmd.Flags().Args()
@@ -48,7 +56,8 @@ func newMountCmd() *cobra.Command {
 		if err := cmp.Or(dirErr, err); err != nil {
 			return err
 		}
-		cfg.Program, cfg.Point, cfg.Args, cfg.Logger = filepath.Join(filepath.Dir(self), "cfs"), filepath.Join(dir, args[0]), args[1:], log
+		cfg.Program, cfg.Class = filepath.Join(filepath.Dir(self), "cfs"), generation.Class{Dir: dir, Name: args[0]}
+		cfg.Args, cfg.Logger = args[1:], log
 		return supervisor.Run(ctx, cfg)
 	}, "ready-file", "mount-dir")
 }

@@ -20,6 +20,7 @@ type Mount struct {
 	Source       string
 	SuperOptions string // comma-separated
 	Root         string // the mounted directory of the file system; "/" except for a bind mount
+	ReadOnly     bool   // this mount is, whatever the file system's other mounts are
 }
 
 // IsFUSE reports whether a FUSE daemon serves the mount.
@@ -81,6 +82,7 @@ func parse(text []byte) []Mount {
 			mounts = append(mounts, Mount{
 				ID: in.ID, Dev: fmt.Sprintf("%d:%d", in.Major, in.Minor), Point: in.Mountpoint,
 				Type: in.FSType, Source: in.Source, SuperOptions: in.VFSOptions, Root: in.Root,
+				ReadOnly: slices.Contains(strings.Split(in.Options, ","), "ro"),
 			})
 		}
 	}

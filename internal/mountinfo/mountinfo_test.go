@@ -13,18 +13,18 @@ func TestParse(t *testing.T) {
 		`90 22 0:42 / /overlay rw - overlay overlay lowerdir=` + strings.Repeat("/layer:", 20000),
 		`91 22 0:43 / /a\040b\011c\012d\134040 rw,nosuid - fuse.cfs a:1,b:2 rw,user_id=0`,
 		`92 22 0:44 / /truncated rw`,
-		`93 22 0:45 / /tags rw shared:1 master:2 - fuse.x src\134y rw`,
+		`93 22 0:45 / /tags ro,nodev shared:1 master:2 - fuse.x src\134y rw`,
 		`94 22 0:46 / /no-source rw - tmpfs  rw`,
 		`95 22 0:47 / /space-in-options rw - 9p drvfs rw,path=C:\Program Files`,
 		"96 22 0:48 / /no\u00a0break rw - fuse.cfs a:1 rw",
 	}, "\n")
 	want := []Mount{
-		{22, "252:0", "/", "ext4", "/dev/vda", "rw", "/"},
-		{91, "0:43", "/a b\tc\nd\\040", "fuse.cfs", "a:1,b:2", "rw,user_id=0", "/"},
-		{93, "0:45", "/tags", "fuse.x", `src\y`, "rw", "/"},
-		{94, "0:46", "/no-source", "tmpfs", "", "rw", "/"},
-		{95, "0:47", "/space-in-options", "9p", "drvfs", `rw,path=C:\Program`, "/"},
-		{96, "0:48", "/no\u00a0break", "fuse.cfs", "a:1", "rw", "/"},
+		{22, "252:0", "/", "ext4", "/dev/vda", "rw", "/", false},
+		{91, "0:43", "/a b\tc\nd\\040", "fuse.cfs", "a:1,b:2", "rw,user_id=0", "/", false},
+		{93, "0:45", "/tags", "fuse.x", `src\y`, "rw", "/", true},
+		{94, "0:46", "/no-source", "tmpfs", "", "rw", "/", false},
+		{95, "0:47", "/space-in-options", "9p", "drvfs", `rw,path=C:\Program`, "/", false},
+		{96, "0:48", "/no\u00a0break", "fuse.cfs", "a:1", "rw", "/", false},
 	}
 	if got := parse([]byte(text)); !slices.Equal(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)

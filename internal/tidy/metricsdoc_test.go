@@ -33,6 +33,7 @@ var metricSections = []struct{ title, dirs string }{
 	{"Conduit", "replication/conduit"},
 	{"Replication", "replication"},
 	{"Management server", "mgmt"},
+	{"Kubernetes driver", "cmd/cfs-csi"},
 	{"Processes and connections", "wire|internal/scrape"},
 }
 

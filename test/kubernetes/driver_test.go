@@ -38,6 +38,7 @@ func TestCSIDriver(t *testing.T) {
 	checkBadRequests(t, d)
 	checkStaticVolume(t, d)
 	checkLifeCycle(t, d)
+	checkNewGeneration(t, d)
 	awaitNoVolumes(t, d.cluster)
 }
 
@@ -122,6 +123,9 @@ func checkLifeCycle(t *testing.T, d *driver) {
 	if u := stats.Usage[0]; u.Total != 16<<20 || u.Used != 6<<20 {
 		t.Errorf("got the usage %v, want 6 of 16 MiB", u)
 	}
+	if u := stats.Usage[1]; u.Used != 3 || u.Total != u.Used+u.Available {
+		t.Errorf("got the usage %v, want the inodes of the volume, its data directory and one file", u)
+	}
 	must(t, d.unpublish(id, "clone"))
 	must(t, d.delete(id))
 }
@@ -174,10 +178,11 @@ func TestCSIMountOutlivesDaemons(t *testing.T) {
 	awaitContent(t, d.path("running", "result"), "result")
 	report(t, "read %v after SIGKILL", time.Since(start))
 
-	// An upgrade turns commitOnClose on for a volume that is in use.
+	// An upgrade turns commitOnClose on for new pods.
 	d.startMounts("--commit-on-close=true")
-	daemon = d.daemon()
-	must(t, os.WriteFile(d.path("running", "closed"), []byte("closed"), 0o644))
+	must(t, d.publish(id, "new"))
+	daemon = d.daemonOf(class + ".1")
+	must(t, os.WriteFile(d.path("new", "closed"), []byte("closed"), 0o644))
 	must(t, unix.Kill(daemon, unix.SIGKILL))
-	awaitContent(t, d.path("running", "closed"), "closed")
+	awaitContent(t, d.path("new", "closed"), "closed")
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"syscall"
 	"testing"
@@ -26,7 +27,7 @@ func TestCSIFailures(t *testing.T) {
 	checkLostWriteOfOtherPod(t, d, id)
 	checkChangedToken(t, d)
 	checkCrashIsReported(t, d, id)
-	checkStopDuringOutage(t, d, id)
+	checkStopDuringOutage(t, d, d.create("fresh", 1<<30, "")) // The crash fails a create in id.
 }
 
 func checkLostWriteOfOtherPod(t *testing.T, d *driver, id string) {
@@ -46,17 +47,18 @@ func checkLostWriteOfOtherPod(t *testing.T, d *driver, id string) {
 }
 
 func checkChangedToken(t *testing.T, d *driver) {
-	unmount := func() {
-		_ = stop(d.mounts, syscall.SIGTERM) // It reports any earlier loss.
-		must(t, unix.Unmount(d.path("mounts", class), unix.MNT_FORCE|unix.MNT_DETACH))
-	}
-	unmount()
+	_ = stop(d.mounts, syscall.SIGTERM) // It reports the earlier loss.
 	d.launchMounts(newToken(t, d.cluster, "--role", "admin"))
 	d.awaitLog("the certificate has the role admin")
 	must(t, stop(d.mounts, syscall.SIGTERM))
 	d.startMounts()
-	unmount()
-	d.awaitFile(d.launchMounts(d.controllerToken)) // This token is used up.
+	if dirs, _ := filepath.Glob(d.path("identity*")); len(dirs) != 1 {
+		t.Errorf("the node keeps the administrator's certificate: %q", dirs)
+	}
+	spent := newToken(t, d.cluster, "--grant", "k8s")
+	harness.Output(t, harness.Binary(t), "admin", "enrol", "--server", d.servers[0], "--token", spent, "--identity-dir", t.TempDir())
+	must(t, stop(d.mounts, syscall.SIGTERM))
+	d.awaitFile(d.launchMounts(spent))
 	d.awaitLog("keeping the certificate")
 }
 
@@ -64,11 +66,7 @@ func checkCrashIsReported(t *testing.T, d *driver, id string) {
 	must(t, d.publish(id, "before"))
 	other := d.create("unaffected", 1<<30, "")
 	must(t, d.publish(other, "unaffected"))
-	// A fork of the test would flush a file that the test has open.
-	file := d.path("before", "f")
-	writer := exec.Command("sh", "-c", `exec >"$0"; sync "$0"; printf lost; exec sleep 600`, file)
-	must(t, writer.Start())
-	testkit.Eventually(t, "the write", func() bool { info, err := os.Stat(file); return err == nil && info.Size() > 0 })
+	writer := holdDirty(t, d.path("before", "f"))
 	must(t, unix.Kill(d.daemon(), unix.SIGKILL))
 	d.awaitLog("ERROR.*recovered the mount")
 	_ = stop(writer, syscall.SIGKILL)

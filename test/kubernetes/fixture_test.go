@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -33,7 +34,10 @@ type driver struct {
 	binary  string // of the programs that start next
 
 	controllerToken, nodeToken string
-	controller, mounts         *exec.Cmd
+	controller, plugin, mounts *exec.Cmd
+	abortAfter                 string   // their --abort-after, or empty
+	ready                      string   // the file of the latest mounts
+	servers                    []string // of the mounts that start next
 }
 
 // inNamespaces builds the driver while the test still has a network.
@@ -49,6 +53,7 @@ func startDriver(t *testing.T, mountFlags ...string) *driver {
 func startDriverOf(t *testing.T, binary string, mountFlags ...string) *driver {
 	d := &driver{t: t, binary: binary, dir: harness.TempDir(t)}
 	d.cluster, d.controllerToken, d.nodeToken = startCluster(t)
+	d.servers = d.cluster.Addrs()
 	t.Cleanup(func() {
 		mounts, _ := mountinfo.Read()
 		for _, m := range mounts {
@@ -61,7 +66,7 @@ func startDriverOf(t *testing.T, binary string, mountFlags ...string) *driver {
 		}
 	})
 	d.startController()
-	d.start("node", "--socket", d.path("node.sock"), "--node-name=node1", "--mount-dir", d.path("mounts"))
+	d.startPlugin()
 	d.startMounts(mountFlags...)
 	d.ControllerClient, d.NodeClient = csi.NewControllerClient(d.dial("controller.sock")), csi.NewNodeClient(d.dial("node.sock"))
 	return d
@@ -89,15 +94,31 @@ func (d *driver) startController() {
 		"--server", strings.Join(d.cluster.Addrs(), ","), "--token", d.controllerToken, "--identity-dir", d.path("admin"))
 }
 
+func (d *driver) startPlugin(flags ...string) {
+	d.plugin = d.start(append([]string{"node", "--socket", d.path("node.sock"), "--node-name=node1", "--mount-dir", d.path("mounts")}, flags...)...)
+}
+
+// replaceMounts starts a supervisor, and stops the previous one when the new one is ready.
+func (d *driver) replaceMounts(flags ...string) {
+	old := d.mounts
+	d.startMounts(flags...)
+	must(d.t, stop(old, syscall.SIGTERM))
+}
+
 func (d *driver) startMounts(flags ...string) { d.awaitFile(d.launchMounts(d.nodeToken, flags...)) }
 
 // launchMounts starts a supervisor with further flags of "cfs mount", and returns its ready file.
 func (d *driver) launchMounts(token string, flags ...string) string {
 	ready := filepath.Join(d.t.TempDir(), "ready")
-	d.mounts = d.start(append([]string{
-		"mount", class, "--mount-dir", d.path("mounts"), "--ready-file", ready, "--", "--path", classDir, "--recovery-dir", d.path("recovery"),
-		"--server", strings.Join(d.cluster.Addrs(), ","), "--token", token, "--identity-dir", d.path("identity"),
-	}, flags...)...)
+	d.ready = ready
+	args := []string{"mount", class, "--mount-dir", d.path("mounts"), "--ready-file", ready}
+	if d.abortAfter != "" {
+		args = append(args, "--abort-after", d.abortAfter)
+	}
+	d.mounts = d.start(slices.Concat(args, []string{
+		"--", "--path", classDir, "--recovery-dir", d.path("recovery"),
+		"--server", strings.Join(d.servers, ","), "--token", token, "--identity-dir", d.path("identity"),
+	}, flags)...)
 	return ready
 }
 
@@ -117,8 +138,18 @@ func (d *driver) awaitFile(name string) {
 	testkit.Eventually(d.t, name+" exists", func() bool { return unix.Access(name, 0) == nil })
 }
 
-func (d *driver) daemon() int {
-	return onlyProcess(d.t, "mount", d.path("mounts", class), "--foreground")
+func (d *driver) daemon() int { return d.daemonOf(class) }
+
+// daemonOf returns the daemon of a generation, such as "claudefs.1".
+func (d *driver) daemonOf(generation string) int {
+	return onlyProcess(d.t, "mount", d.path("mounts", generation), "--foreground")
+}
+
+// mountAt returns the mount at d.path(names...), which is zero if there is none.
+func (d *driver) mountAt(names ...string) mountinfo.Mount {
+	m, _, err := mountinfo.At(d.path(names...))
+	must(d.t, err)
+	return m
 }
 
 func (d *driver) dial(socket string) *grpc.ClientConn {

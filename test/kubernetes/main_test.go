@@ -35,9 +35,14 @@ func must(t *testing.T, err error) {
 // startCluster prepares a cluster as the manual does.
 func startCluster(t *testing.T) (c *cluster.Cluster, controllerToken, nodeToken string) {
 	c = harness.Start(t, func(s *cluster.Spec) { s.TLS = true })
+	controllerToken, nodeToken = createClass(t, c)
+	return c, controllerToken, nodeToken
+}
+
+func createClass(t *testing.T, c *cluster.Cluster) (controllerToken, nodeToken string) {
 	harness.Admin(t, c, "volume", "create", classDir)
 	harness.Admin(t, c, "grant", "create", "k8s", "--rw", classDir)
-	return c, newToken(t, c, "--role", "admin"), newToken(t, c, "--grant", "k8s", "--uses", "1000", "--ttl", "365d")
+	return newToken(t, c, "--role", "admin"), newToken(t, c, "--grant", "k8s", "--uses", "1000", "--ttl", "365d")
 }
 
 func newToken(t *testing.T, c *cluster.Cluster, flags ...string) string {

@@ -3,11 +3,13 @@ package kubernetes
 import (
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/verify/posixcheck"
@@ -47,6 +49,45 @@ func TestCSIUpgrade(t *testing.T) {
 		for target, id := range map[string]string{"running": id, "clone": clone} {
 			harness.WantContent(t, d.path(target, "f"), content)
 			must(t, errors.Join(d.unpublish(id, target), d.delete(id)))
+		}
+	})
+}
+
+// TestCSIClassChangeAtUpgrade replaces the mounts of a release with ones that have other options and
+// another token, both by a takeover and after the old pod has exited.
+func TestCSIClassChangeAtUpgrade(t *testing.T) {
+	testkit.Long(t)
+	testkit.Exhaustive(t)
+	release.Since(t, "0.3.0", func(t *testing.T, r release.Release) {
+		released := r.Build(t, "cfs-csi", "cfs")
+		if inNamespaces(t) {
+			return
+		}
+		for _, how := range []string{"takeover", "recovery"} {
+			t.Run(how, func(t *testing.T) {
+				d := startDriverOf(t, released, "--options=noatime,uid=0")
+				id := d.create("volume", 1<<20, "")
+				must(t, d.publish(id, "running"))
+				must(t, os.WriteFile(d.path("running", "f"), []byte("kept"), 0o644))
+				d.awaitLog("holding the mount's connection")
+
+				d.binary, d.nodeToken = testkit.Build(t, "cfs-csi"), newToken(t, d.cluster, "--grant", "k8s")
+				if how == "takeover" {
+					d.replaceMounts()
+				} else {
+					must(t, stop(d.mounts, syscall.SIGTERM))
+					d.startMounts()
+				}
+				awaitContent(t, d.path("running", "f"), "kept")
+				must(t, stop(d.plugin, syscall.SIGTERM))
+				d.startPlugin()
+				must(t, unix.Kill(d.daemon(), unix.SIGKILL))
+				must(t, d.publish(id, "new"))
+				awaitContent(t, d.path("running", "f"), "kept")
+				d.wantGeneration("new", class+".1")
+				must(t, d.unpublish(id, "running"))
+				d.awaitRemoved(class)
+			})
 		}
 	})
 }

@@ -2,6 +2,7 @@ package driver
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -12,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/mountctl"
+	"github.com/claudefs/claudefs/cmd/cfs-csi/internal/generation"
 	"github.com/claudefs/claudefs/internal/mountinfo"
 	"github.com/claudefs/claudefs/internal/mountkeep"
 )
@@ -30,22 +31,62 @@ func resolveTarget(target string) (string, error) {
 
 // bind describes the bind mount of a volume.
 type bind struct {
-	classPoint string // where the class is mounted
-	dir        string // absolute within the class
-	target     string
-	attrs      uint64 // unix.MOUNT_ATTR_*
-	group      int    // the group that gets the directory, or -1
-	log        *slog.Logger
+	class  generation.Class
+	dir    string // absolute within the class
+	target string
+	attrs  uint64 // unix.MOUNT_ATTR_*
+	group  int    // the group that gets the directory, or -1
+	log    *slog.Logger
 }
 
-func (b bind) publish() error {
-	class, _, err := mountinfo.At(b.classPoint)
+// publish binds the volume out of the class's current generation, unless the pod has it from an
+// older one.
+func (b bind) publish(ctx context.Context, u *unpublisher) error {
+	number, err := b.class.Current()
+	if err != nil {
+		return err
+	}
+	if done, err := b.isInOlderGeneration(number); done || err != nil {
+		return err
+	}
+	point := b.class.Point(number)
+	class, _, err := mountinfo.At(point)
 	if err != nil {
 		return err
 	}
 	if !class.IsClaudeFS() || !mountkeep.Served(class.Dev) {
-		return cfs.Errorf("", cfs.Unavailable, "no daemon serves %s: see the log of this node's mounts pod", b.classPoint)
+		return cfs.Errorf("", cfs.Unavailable, "no daemon serves %s: see the log of this node's mounts pod", point)
 	}
+	// openSource notices an unmount before the pin.
+	unpin, err := b.class.Pin(number)
+	if err != nil {
+		return cfs.E("", cfs.Unavailable, err)
+	}
+	defer unpin()
+	if err := b.bindFrom(ctx, class, u); err != nil {
+		return err
+	}
+	u.volumes.learn(mountinfo.Mount{Dev: class.Dev, Root: b.dir, Point: b.target})
+	return nil
+}
+
+// isInOlderGeneration reports whether the target has the volume from a generation other than the
+// current one. kubelet repeats its requests after a restart.
+func (b bind) isInOlderGeneration(current int) (bool, error) {
+	table, err := mountinfo.Read()
+	i := slices.IndexFunc(table, func(m mountinfo.Mount) bool { return m.Point == b.target && m.Root == b.dir })
+	if i < 0 || !slices.ContainsFunc(generation.Mounts(table, b.class.Dir), func(g generation.Mount) bool {
+		return g.Class == b.class && g.Number != current && g.Dev == table[i].Dev
+	}) {
+		return false, err
+	}
+	if b.attrs&unix.MOUNT_ATTR_RDONLY != 0 && !table[i].ReadOnly {
+		return false, cfs.Errorf("", cfs.Exists, "the volume is mounted at %s with other options", b.target)
+	}
+	return true, nil
+}
+
+func (b bind) bindFrom(ctx context.Context, class mountinfo.Mount, u *unpublisher) error {
 	source, err := b.openSource(class)
 	if err != nil {
 		return err
@@ -66,7 +107,7 @@ func (b bind) publish() error {
 		return err
 	case old.IsClaudeFS() && old.Dev != class.Dev && !mountkeep.Served(old.Dev):
 		// The class has been mounted again.
-		if err := unpublish(b.target, b.log); err != nil {
+		if err := u.unpublish(ctx, b.target, b.log); err != nil {
 			return err
 		}
 	case old.Dev == class.Dev && old.Root == b.dir:
@@ -124,57 +165,4 @@ func (b bind) setGroup(dir int) error {
 		return err
 	}
 	return unix.Fchmod(dir, st.Mode&^unix.S_IFMT|bits)
-}
-
-// maxLossesLogged bounds the paths in a report of lost changes.
-const maxLossesLogged = 16
-
-// unpublish commits a volume's files, unmounts it, and removes the target if that is empty. It only
-// logs a loss, because an error would keep the pod from ending and bring nothing back.
-func unpublish(target string, log *slog.Logger) error {
-	switch m, mounted, err := mountinfo.At(target); {
-	case err != nil:
-		return err
-	case m.IsClaudeFS():
-		lost := errors.New("the mount has no daemon")
-		if mountkeep.Served(m.Dev) {
-			if lost, err = commit(target); err != nil {
-				return cfs.E("commit "+target, cfs.IO, err)
-			}
-		}
-		if err := unix.Unmount(target, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil {
-			return os.NewSyscallError("umount", err)
-		}
-		// The uncovered directory dates from the publication.
-		if info, err := os.Lstat(target); err == nil {
-			if paths := mountkeep.Losses(m.Dev, m.Root, info.ModTime()); len(paths) > 0 {
-				lost = fmt.Errorf("the mount was recovered from a crash that affected %d paths: %q", len(paths), paths[:min(len(paths), maxLossesLogged)])
-			}
-		}
-		if lost != nil {
-			log.Error("changes that the pod did not sync may be lost", "target", target, "why", lost)
-		}
-	case mounted:
-		return cfs.Errorf("", cfs.Conflict, "%s is a mount of type %s", target, m.Type)
-	}
-	return os.NewSyscallError("rmdir "+target, ignoreNotFound(unix.Rmdir(target)))
-}
-
-// commit makes the changes in a mount durable. A directory that was deleted has none. It returns
-// err if changes may still be pending, and lost if a write-back has failed for good. The daemon
-// repeats such a failure, for all volumes of the class, until that file is synced or deleted.
-func commit(point string) (lost, err error) {
-	dir, err := os.Open(point)
-	if errors.Is(err, unix.ESTALE) {
-		return nil, nil
-	} else if err != nil {
-		return nil, ignoreNotFound(err)
-	}
-	defer dir.Close()
-	pending := []error{unix.EAGAIN, unix.EINTR, unix.ENOSPC, unix.ECONNABORTED, unix.ENOTCONN}
-	err = mountctl.Sync(dir)
-	if err == nil || slices.ContainsFunc(pending, func(e error) bool { return errors.Is(err, e) }) {
-		return nil, err
-	}
-	return fmt.Errorf("a write-back in this class has failed (see the mounts pod's log): %w", err), nil
 }

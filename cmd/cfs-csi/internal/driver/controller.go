@@ -6,6 +6,7 @@ import (
 	"log/slog"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -14,8 +15,13 @@ import (
 	"github.com/claudefs/claudefs/cmd/cfs-csi/internal/provision"
 )
 
-// classParameter is the parameter of a StorageClass that names its class.
-const classParameter = "class"
+const (
+	// classParameter is the parameter of a StorageClass that names its class.
+	classParameter = "class"
+	// The provisioning sidecar adds these with --extra-create-metadata.
+	namespaceParameter = "csi.storage.k8s.io/pvc/namespace"
+	claimParameter     = "csi.storage.k8s.io/pvc/name"
+)
 
 type controller struct {
 	csi.UnimplementedControllerServer
@@ -24,8 +30,8 @@ type controller struct {
 }
 
 // ServeController serves the controller on a unix socket until ctx ends.
-func ServeController(ctx context.Context, socket string, volumes *provision.Provisioner, log *slog.Logger) error {
-	return serve(ctx, socket, log, func(s *grpc.Server) {
+func ServeController(ctx context.Context, socket string, volumes *provision.Provisioner, reg prometheus.Registerer, log *slog.Logger) error {
+	return serve(ctx, socket, reg, log, func(s *grpc.Server) {
 		csi.RegisterIdentityServer(s, identityServer{})
 		csi.RegisterControllerServer(s, &controller{volumes: volumes})
 	})
@@ -59,6 +65,7 @@ func (c *controller) CreateVolume(ctx context.Context, req *csi.CreateVolumeRequ
 	return &csi.CreateVolumeResponse{Volume: volume}, c.busy.do(id.String(), func() (err error) {
 		volume.CapacityBytes, err = c.volumes.Create(ctx, provision.Request{
 			Volume: id, Bytes: req.CapacityRange.GetRequiredBytes(), LimitBytes: req.CapacityRange.GetLimitBytes(), Source: source,
+			Claim: provision.Claim{Namespace: req.Parameters[namespaceParameter], Name: req.Parameters[claimParameter]},
 		})
 		return err
 	})

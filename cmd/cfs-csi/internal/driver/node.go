@@ -4,17 +4,18 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
-	"path/filepath"
 	"strconv"
 	"sync"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/cfs-csi/internal/generation"
 	"github.com/claudefs/claudefs/cmd/cfs-csi/internal/handle"
 	"github.com/claudefs/claudefs/internal/mountinfo"
 	"github.com/claudefs/claudefs/internal/mountkeep"
@@ -25,18 +26,20 @@ type NodeConfig struct {
 	// Socket also serves kubelet's registration, so it belongs in kubelet's plugins_registry.
 	Socket string
 	NodeID string
-	// MountDir has a mount point for each class. It is absolute and has no symbolic links.
+	// MountDir has the mount points of the classes. It is absolute and has no symbolic links.
 	MountDir string
 	// Linger bounds how long ServeNode waits at its end for the mounts to have daemons.
-	Linger time.Duration
-	Logger *slog.Logger
+	Linger  time.Duration
+	Metrics prometheus.Registerer
+	Logger  *slog.Logger
 }
 
 type node struct {
 	csi.UnimplementedNodeServer
 	registration.UnimplementedRegistrationServer
 	NodeConfig
-	busy busySet // target paths
+	busy        busySet // target paths
+	unpublisher unpublisher
 }
 
 // ServeNode serves the node plugin until ctx ends. Meanwhile it holds the connections of the
@@ -47,7 +50,8 @@ func ServeNode(ctx context.Context, cfg NodeConfig) error {
 	defer holding.Wait()
 	defer cancel()
 	holding.Go(func() { holdMounts(ctx, cfg.MountDir, cfg.Linger, cfg.Logger) })
-	return serve(ctx, cfg.Socket, cfg.Logger, func(s *grpc.Server) {
+	cfg.Metrics.MustRegister(newMountMetrics(cfg.MountDir, cfg.Logger))
+	return serve(ctx, cfg.Socket, cfg.Metrics, cfg.Logger, func(s *grpc.Server) {
 		n := &node{NodeConfig: cfg}
 		csi.RegisterIdentityServer(s, identityServer{})
 		csi.RegisterNodeServer(s, n)
@@ -84,14 +88,14 @@ func (*node) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilitiesReques
 	return resp, nil
 }
 
-func (n *node) NodePublishVolume(_ context.Context, req *csi.NodePublishVolumeRequest) (*csi.NodePublishVolumeResponse, error) {
+func (n *node) NodePublishVolume(ctx context.Context, req *csi.NodePublishVolumeRequest) (*csi.NodePublishVolumeResponse, error) {
 	attrs, capabilityErr := parseCapability(req.VolumeCapability)
 	target, targetErr := resolveTarget(req.TargetPath)
 	id, err := handle.ParseVolume(req.VolumeId)
 	if err := cmp.Or(capabilityErr, checkParameters(req.VolumeContext), targetErr, err); err != nil {
 		return nil, err
 	}
-	b := bind{classPoint: filepath.Join(n.MountDir, id.Class), dir: id.Dir(), target: target, attrs: attrs, group: -1, log: n.Logger.With("volume", req.VolumeId)}
+	b := bind{class: generation.Class{Dir: n.MountDir, Name: id.Class}, dir: id.Dir(), target: target, attrs: attrs, group: -1, log: n.Logger.With("volume", req.VolumeId)}
 	if req.Readonly {
 		b.attrs |= unix.MOUNT_ATTR_RDONLY
 	}
@@ -104,10 +108,10 @@ func (n *node) NodePublishVolume(_ context.Context, req *csi.NodePublishVolumeRe
 			b.group = int(gid)
 		}
 	}
-	return &csi.NodePublishVolumeResponse{}, n.busy.do(target, b.publish)
+	return &csi.NodePublishVolumeResponse{}, n.busy.do(target, func() error { return b.publish(ctx, &n.unpublisher) })
 }
 
-func (n *node) NodeUnpublishVolume(_ context.Context, req *csi.NodeUnpublishVolumeRequest) (*csi.NodeUnpublishVolumeResponse, error) {
+func (n *node) NodeUnpublishVolume(ctx context.Context, req *csi.NodeUnpublishVolumeRequest) (*csi.NodeUnpublishVolumeResponse, error) {
 	if req.VolumeId == "" {
 		return nil, invalid("missing volume ID")
 	}
@@ -115,7 +119,9 @@ func (n *node) NodeUnpublishVolume(_ context.Context, req *csi.NodeUnpublishVolu
 	if err != nil {
 		return &csi.NodeUnpublishVolumeResponse{}, ignoreNotFound(err)
 	}
-	return &csi.NodeUnpublishVolumeResponse{}, n.busy.do(target, func() error { return unpublish(target, n.Logger.With("volume", req.VolumeId)) })
+	return &csi.NodeUnpublishVolumeResponse{}, n.busy.do(target, func() error {
+		return n.unpublisher.unpublish(ctx, target, n.Logger.With("volume", req.VolumeId))
+	})
 }
 
 func (n *node) NodeGetVolumeStats(_ context.Context, req *csi.NodeGetVolumeStatsRequest) (*csi.NodeGetVolumeStatsResponse, error) {
@@ -127,7 +133,8 @@ func (n *node) NodeGetVolumeStats(_ context.Context, req *csi.NodeGetVolumeStats
 		return nil, err
 	}
 	target, targetErr := resolveTarget(req.VolumePath)
-	switch m, _, err := mountinfo.At(target); {
+	m, _, err := mountinfo.At(target)
+	switch {
 	case err != nil:
 		return nil, err
 	case targetErr != nil || !m.IsClaudeFS() || m.Root != id.Dir():
@@ -135,15 +142,14 @@ func (n *node) NodeGetVolumeStats(_ context.Context, req *csi.NodeGetVolumeStats
 	case !mountkeep.Served(m.Dev):
 		return nil, cfs.Errorf("", cfs.Unavailable, "the mount of volume %q has no daemon", id)
 	}
+	if status, err := mountkeep.ReadStatus(m.Dev, mountkeep.QuerySession); err == nil && !status.Live {
+		return nil, cfs.Errorf("", cfs.Unavailable, "the mount of volume %q has no live session", id)
+	}
 	// During an outage, at most one thread waits for each target.
-	var st unix.Statfs_t
-	if err := n.busy.do("statistics of "+target, func() error { return unix.Statfs(target, &st) }); err != nil {
-		return nil, err
-	}
-	usage := func(unit csi.VolumeUsage_Unit, scale int64, total, free uint64) *csi.VolumeUsage {
-		return &csi.VolumeUsage{Unit: unit, Total: scale * int64(total), Available: scale * int64(free), Used: scale * int64(total-free)}
-	}
-	return &csi.NodeGetVolumeStatsResponse{Usage: []*csi.VolumeUsage{
-		usage(csi.VolumeUsage_BYTES, st.Frsize, st.Blocks, st.Bfree), usage(csi.VolumeUsage_INODES, 1, st.Files, st.Ffree),
-	}}, nil
+	resp := &csi.NodeGetVolumeStatsResponse{}
+	return resp, n.busy.do("statistics of "+target, func() (err error) {
+		n.unpublisher.volumes.learn(m)
+		resp.Usage, err = readUsage(target)
+		return err
+	})
 }

@@ -6,12 +6,15 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"path"
 	"sync"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -37,7 +40,7 @@ var codeOfKind = map[cfs.Kind]codes.Code{
 
 // serve runs a gRPC server on a unix socket until ctx ends. It does not wait for handlers, which
 // may be blocked in a mount.
-func serve(ctx context.Context, socket string, log *slog.Logger, register func(*grpc.Server)) error {
+func serve(ctx context.Context, socket string, reg prometheus.Registerer, log *slog.Logger, register func(*grpc.Server)) error {
 	if info, err := os.Lstat(socket); err == nil && info.Mode().Type() == os.ModeSocket {
 		_ = os.Remove(socket) // Listen reports a failure.
 	}
@@ -45,8 +48,12 @@ func serve(ctx context.Context, socket string, log *slog.Logger, register func(*
 	if err != nil {
 		return err
 	}
-	server := grpc.NewServer(grpc.UnaryInterceptor(func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	seconds := newRequestMetric(reg)
+	server := grpc.NewServer(grpc.UnaryInterceptor(func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (_ any, err error) {
 		start := time.Now()
+		defer func() {
+			seconds.WithLabelValues(path.Base(info.FullMethod), status.Code(err).String()).Observe(time.Since(start).Seconds())
+		}()
 		resp, err := handler(ctx, req)
 		if _, converted := status.FromError(err); converted {
 			log.Debug("request served", "method", info.FullMethod, "took", time.Since(start))
@@ -99,4 +106,20 @@ func (identityServer) GetPluginCapabilities(context.Context, *csi.GetPluginCapab
 // Probe does not involve the cluster: a restart during an outage would not help.
 func (identityServer) Probe(context.Context, *csi.ProbeRequest) (*csi.ProbeResponse, error) {
 	return &csi.ProbeResponse{}, nil
+}
+
+// probeTimeout is less than the timeout of the chart's probes.
+const probeTimeout = 20 * time.Second
+
+// Probe returns an error unless a controller or a node plugin responds on a unix socket.
+func Probe(ctx context.Context, socket string) error {
+	conn, err := grpc.NewClient("unix:"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	_, err = csi.NewIdentityClient(conn).Probe(ctx, &csi.ProbeRequest{})
+	return err
 }
