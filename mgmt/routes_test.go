@@ -147,6 +147,7 @@ func TestEveryRoute(t *testing.T) {
 		{"health/mute", `{"code":"data-lost"}`, 400, "cannot be muted"},
 		{"health/mute", `{"code":"few-voters","for_ns":-1}`, 400, "at least 1s"},
 		{"health/mute", `{"code":"few-voters","for_ns":3600000000000,"note":"a test"}`, 200, "is muted until"},
+		{"health/checks", "", 200, `"note":"a test"`},
 		{"health/unmute", `{"code":"few-voters"}`, 200, "is not muted"},
 		{"health/unmute", `{"code":"voters"}`, 404, "unknown health check"},
 		{"nodes/drain", `{"node":1}`, 400, "redundancy"},

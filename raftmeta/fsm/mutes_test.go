@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 func TestMutes(t *testing.T) {
@@ -22,4 +23,8 @@ func TestMutes(t *testing.T) {
 	h.do(0, cfs.Op{Kind: cfs.OpSetMute, Name: "0"})
 	h.wantKind(cfs.KindOK, 0, mute)
 	h.wantSound()
+	h.kv.tree.Set(pair{schema.MuteKey("b"), mute.Value})
+	if r, err := Check(h.kv); err != nil || r.Faults != 1 {
+		t.Errorf("with a mute under the wrong key: %+v, %v", r, err)
+	}
 }

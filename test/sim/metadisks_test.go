@@ -102,6 +102,7 @@ func TestAllMetadataDisksFull(t *testing.T) {
 		err := m.Unlink(within(time.Second), root, cfs.RootIno, "deleted")
 		r.must(err)
 		s.wantHealth(admin.Critical, "the metadata disks are full")
+		r.succeeds(s.Admin.Mute(within(callTimeout), "file-backup-old", 0, ""))
 
 		fill(1 << 20) // Another program takes the reserve too.
 		s.steady[1].wantContent("kept", data)

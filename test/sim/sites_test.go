@@ -81,6 +81,7 @@ func TestPromotionNeverMergesUnsentChanges(t *testing.T) {
 		a, b, ctx := r.sites[0], r.sites[1], within(settleTimeout)
 		r.drain()
 		b.ok(b.Admin.Demote(ctx))
+		r.succeeds(b.Admin.Mute(ctx, "replication-lagging", time.Hour, "a read-only site"))
 		a.ok(a.Admin.SetReplication(ctx, admin.ReplicationSettings{Bandwidth: new(uint64(16 << 10))}))
 		a.put("unsent", content(1, 0, 1<<20))
 		if _, err := b.Admin.Promote(ctx, false); !errors.Is(err, cfs.Busy) {
