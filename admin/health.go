@@ -169,38 +169,46 @@ func (h *Health) checkLeader(v *survey) {
 	h.follows(true)
 }
 
-// countSlots returns how many slots of a group have no shards available, how many may have only
-// some, and how many are being backfilled.
-func countSlots(s *conn.State, g *cfs.PG) (lost, partial, filling int) {
-	unavailable := func(id cfs.DeviceID) bool {
-		d := s.Device(id)
-		return d == nil || d.State == cfs.StateDown || d.State == cfs.StateOut
-	}
-	for _, l := range g.Slots {
-		// A move to a device that is out makes no progress. Its slot is rebuilt like any other.
-		if d := s.Device(l.Device); l.Filling && d != nil && d.State != cfs.StateOut {
-			filling++
-		}
+// missingSlots returns how many slots of a group have all their shards on absent devices, and the
+// slots whose source is absent, and whose target has only the shards that were rebuilt.
+func missingSlots(g *cfs.PG, absent func(cfs.DeviceID) bool) (whole int, partial []int) {
+	for at, slot := range g.Slots {
 		switch {
-		case l.Filling && !unavailable(l.Source):
-		case l.Filling && !unavailable(l.Device):
-			partial++
-		case l.Filling || unavailable(l.Device):
-			lost++
+		case slot.Filling && !absent(slot.Source):
+		case absent(slot.Device):
+			whole++
+		case slot.Filling:
+			partial = append(partial, at)
 		}
 	}
-	return lost, partial, filling
+	return whole, partial
+}
+
+// fillingSlots counts the slots of a group that are being backfilled. A move to a device that is
+// out makes no progress: its slot is rebuilt like any other.
+func fillingSlots(s *conn.State, g *cfs.PG) (n int) {
+	for _, slot := range g.Slots {
+		if d := s.Device(slot.Device); slot.Filling && d != nil && d.State != cfs.StateOut {
+			n++
+		}
+	}
+	return n
 }
 
 // checkGroups reports data with unavailable shards, unless checkLoss has.
 func (h *Health) checkGroups(v *survey) {
 	s, fillingGroups := v.State, 0
+	unavailable := func(id cfs.DeviceID) bool {
+		d := s.Device(id)
+		return d == nil || d.State == cfs.StateDown || d.State == cfs.StateOut
+	}
 	for _, g := range s.Map.Groups {
 		use := s.Usage[g.ID]
 		if use.Stripes == 0 {
 			continue
 		}
-		lost, partial, filling := countSlots(s, &g)
+		lost, partial := missingSlots(&g, unavailable)
+		filling := fillingSlots(s, &g)
 		if h.FillingSlots += filling; filling > 0 {
 			fillingGroups++
 		}
@@ -208,9 +216,9 @@ func (h *Health) checkGroups(v *survey) {
 		case v.loss.includes(g.ID):
 		case lost > int(g.Geometry.M):
 			h.UnreadableGroups, h.UnreadableBytes = h.UnreadableGroups+1, h.UnreadableBytes+data
-		case lost+partial > int(g.Geometry.M):
+		case lost+len(partial) > int(g.Geometry.M):
 			h.DoubtfulGroups, h.DoubtfulBytes = h.DoubtfulGroups+1, h.DoubtfulBytes+data
-		case lost+partial > 0:
+		case lost+len(partial) > 0:
 			h.ReducedGroups, h.ReducedBytes = h.ReducedGroups+1, h.ReducedBytes+data
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin/internal/conn"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/placement"
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -24,6 +25,9 @@ type Job struct {
 	ChangedNS  int64  `json:"changed_ns"`
 	PerSecond  uint64 `json:"bytes_per_second"` // 0 if unknown
 	ETASeconds *int64 `json:"eta_seconds"`      // nil if unknown
+	// Waiting is set if a running rebuild moves nothing, to leave space free while its failure
+	// domain is down.
+	Waiting bool `json:"waiting,omitempty"`
 }
 
 // Jobs returns the most recent job of each device that has had one.
@@ -32,15 +36,37 @@ func (c *Client) Jobs(ctx context.Context) ([]Job, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newJobs(s.Map, time.Now()), nil
+	return newJobs(s, time.Now()), nil
 }
 
-func newJobs(m *cfs.Map, now time.Time) []Job {
-	jobs := []Job{}
-	for _, j := range sortedBy(m.Jobs, func(j cfs.Job) cfs.DeviceID { return j.Device }) {
-		jobs = append(jobs, newJob(&j, now, 0))
+func newJobs(s *conn.State, now time.Time) []Job {
+	jobs, waiting := []Job{}, waitingDevices(s)
+	for _, j := range sortedBy(s.Map.Jobs, func(j cfs.Job) cfs.DeviceID { return j.Device }) {
+		job := newJob(&j, now, 0)
+		if j.State == cfs.JobRunning && waiting[j.Device] {
+			job.Waiting, job.PerSecond, job.ETASeconds = true, 0, nil
+		}
+		jobs = append(jobs, job)
 	}
 	return jobs
+}
+
+// waitingDevices returns the devices whose rebuild waits for their failure domain.
+func waitingDevices(s *conn.State) map[cfs.DeviceID]bool {
+	waiting := map[cfs.DeviceID]bool{}
+	for _, o := range placement.Outages(s.Map, groupUsage(s)) {
+		for _, id := range o.Waiting {
+			waiting[id] = true
+		}
+	}
+	for _, g := range s.Map.Groups {
+		for _, slot := range g.Slots {
+			if slot.Filling {
+				delete(waiting, slot.Source)
+			}
+		}
+	}
+	return waiting
 }
 
 // newJob computes a job's rate and remaining time. If the observed rate perSecond is zero, it uses

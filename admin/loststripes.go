@@ -34,15 +34,7 @@ func lossyGroups(s *conn.State, servers []conn.Inspection) (groups []lossyGroup)
 	}
 	for i := range s.Map.Groups {
 		g := lossyGroup{PG: &s.Map.Groups[i]}
-		for at, slot := range g.Slots {
-			switch {
-			case slot.Filling && !isGone(slot.Source):
-			case isGone(slot.Device):
-				g.gone++
-			case slot.Filling:
-				g.partial = append(g.partial, at)
-			}
-		}
+		g.gone, g.partial = missingSlots(g.PG, isGone)
 		if g.gone+len(g.partial) > int(g.Geometry.M) && s.Usage[g.ID].Stripes > 0 {
 			groups = append(groups, g)
 		}

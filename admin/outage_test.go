@@ -67,6 +67,10 @@ func TestRebuildOfARackWaitsForADrain(t *testing.T) {
 		if before.Space.Free < before.Space.Total/8 {
 			t.Fatalf("space %+v", before.Space)
 		}
+		isWaiting := func(j admin.Job) bool { return j.Waiting && j.ETASeconds == nil }
+		if !slices.ContainsFunc(before.Jobs, isWaiting) || slices.ContainsFunc(before.Jobs, func(j admin.Job) bool { return j.State == "running" && !isWaiting(j) }) {
+			t.Fatalf("jobs %+v", before.Jobs)
+		}
 
 		_, err = c.Admin.DrainNode(ctx, 4, admin.Options{})
 		must(err)
@@ -75,7 +79,7 @@ func TestRebuildOfARackWaitsForADrain(t *testing.T) {
 		leader.Kill()
 		leader.Start()
 		await(func(s *admin.Status) bool {
-			return s.Term > before.Term && s.Leader != 0 && !waits(s) && s.Health.ReducedBytes < before.Health.ReducedBytes
+			return s.Term > before.Term && s.Leader != 0 && !waits(s) && !slices.ContainsFunc(s.Jobs, isWaiting) && s.Health.ReducedBytes < before.Health.ReducedBytes
 		})
 	})
 }

@@ -181,7 +181,7 @@ func (c *Client) Status(ctx context.Context) (*Status, error) {
 		Leader: cfs.NodeID(r.LeaderId), LeaderAddr: r.LeaderAddr, Term: r.Term,
 		CommitIndex: r.CommitIndex, AppliedIndex: r.AppliedIndex, FirstIndex: r.FirstIndex,
 		MapVersion: v.Map.Version, Sessions: r.Sessions, Level: v.Map.Level,
-		Security: describeSecurity(v.Map), Layout: newLayout(v.Map), Jobs: newJobs(v.Map, time.Now()),
+		Security: describeSecurity(v.Map), Layout: newLayout(v.Map), Jobs: newJobs(v.State, time.Now()),
 		Nodes: newNodes(v.State, v.servers), Devices: newDevices(v.State, v.servers), Groups: newGroups(v.State),
 	}
 	c.adviseOnSpace(ctx, v, &s.Health)

@@ -118,6 +118,9 @@ type Outage struct {
 	WaitingBytes uint64
 	// ExposedBytes is the file data in the groups of those shards that will be left without parity.
 	ExposedBytes uint64
+	// Waiting has the devices of those shards, in order, unless the restriper can free some of a
+	// device's other shards.
+	Waiting []cfs.DeviceID
 }
 
 // Outages returns the failure domains that are down, ordered by name.
@@ -141,16 +144,24 @@ func Outages(m *cfs.Map, usage Usage) (list []Outage) {
 	}
 	rewritten, counted := c.affordableRewrites(), map[*group]bool{}
 	writable, _ := layout.Current(m)
+	waiting, restriped := map[cfs.DeviceID]bool{}, map[cfs.DeviceID]bool{}
 	for v := range c.waitingSlots {
 		g := v.group
+		restriped[v.source.ID] = restriped[v.source.ID] || rewritten[g]
 		if !v.source.awaited || rewritten[g] || !writable.OK() && !v.hasCandidate() {
 			continue
 		}
 		o := byName[domain[v.source.ID.Node()]]
 		o.WaitingBytes += g.slotBytes
+		waiting[v.source.ID] = true
 		if _, planned := c.spareShards(g); planned == 0 && !counted[g] {
 			counted[g] = true
 			o.ExposedBytes += g.slotBytes * uint64(g.Geometry.K)
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(waiting)) {
+		if o := byName[domain[id.Node()]]; !restriped[id] {
+			o.Waiting = append(o.Waiting, id)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(byName)) {

@@ -46,15 +46,22 @@ func listJobs(r *adminRun) error {
 	titles := []string{"DEVICE", "JOB", "STATE", "DONE", "TOTAL", "DONE%", "RATE", "ETA", "LIMIT"}
 	return cli.PrintTable(r.Output, "jobs", jobs, titles, func(j admin.Job) []any {
 		return []any{
-			j.Device, j.Kind, j.State, units.Format(j.Done), units.Format(j.Total), units.Percent(min(j.Done, j.Total), j.Total),
+			j.Device, j.Kind, jobState(&j), units.Format(j.Done), units.Format(j.Total), units.Percent(min(j.Done, j.Total), j.Total),
 			rateCell(j.PerSecond, "-"), etaCell(&j), rateCell(j.RateLimit, "none"),
 		}
 	})
 }
 
+func jobState(j *admin.Job) string {
+	if j.Waiting {
+		return "waiting"
+	}
+	return j.State
+}
+
 // jobLine describes a job's progress. It omits figures that are not known yet.
 func jobLine(j *admin.Job) string {
-	line := fmt.Sprintf("%s of %s %s", j.Kind, j.Device, j.State)
+	line := fmt.Sprintf("%s of %s %s", j.Kind, j.Device, jobState(j))
 	if j.Total > 0 {
 		line += ": " + progressBar(j.Done, j.Total)
 	}

@@ -122,9 +122,9 @@ func addJobs(t *cli.Table, all []admin.Job) {
 func sumJobs(jobs []admin.Job) (sums []admin.Job) {
 	var counts []int
 	for _, j := range jobs {
-		i := slices.IndexFunc(sums, func(sum admin.Job) bool { return sum.Kind == j.Kind && sum.State == j.State })
+		i := slices.IndexFunc(sums, func(sum admin.Job) bool { return sum.Kind == j.Kind && jobState(&sum) == jobState(&j) })
 		if i < 0 {
-			i, sums, counts = len(sums), append(sums, admin.Job{Kind: j.Kind, State: j.State}), append(counts, 0)
+			i, sums, counts = len(sums), append(sums, admin.Job{Kind: j.Kind, State: j.State, Waiting: j.Waiting}), append(counts, 0)
 		}
 		counts[i]++
 		sums[i].Device = units.Count(counts[i], "device")

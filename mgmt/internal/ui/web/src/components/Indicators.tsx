@@ -19,7 +19,17 @@ const statesByTone: [Tone, string[]][] = [
   ["info", ["running", "converting", "removing", "pairing", "syncing", "sync-pending"]],
   [
     "warn",
-    ["degraded", "warning", "suspect", "draining", "full", "paused", "behind", "disconnected"],
+    [
+      "degraded",
+      "warning",
+      "suspect",
+      "draining",
+      "full",
+      "paused",
+      "waiting",
+      "behind",
+      "disconnected",
+    ],
   ],
   ["bad", ["critical", "down", "failed", "unreachable", "refused", "clock-alarm", "held"]],
 ];

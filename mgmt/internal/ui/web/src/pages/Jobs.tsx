@@ -21,7 +21,7 @@ export function Jobs({ jobs }: { jobs: Job[] }) {
             title: "State",
             value: (job) => job.state,
             width: "100px",
-            cell: (job) => <StateBadge state={job.state} />,
+            cell: (job) => <StateBadge state={job.waiting ? "waiting" : job.state} />,
           },
           { title: "Job", cell: (job) => job.kind },
           {
