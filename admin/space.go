@@ -31,6 +31,9 @@ type SpaceAccount struct {
 	// Estimated is set if a sample of the stripes divided their data between files, snapshots,
 	// replication, open files and pending deletes.
 	Estimated bool `json:"estimated"`
+	// Deleting is set while deleted files, snapshots or backups are still being released. The count
+	// may be older than their deletion.
+	Deleting bool `json:"deleting"`
 
 	// ScheduledBackupBytes is what replacing all scheduled metadata backups with a new one would
 	// free. It is 0 while reclaim is held or data is lost or unreadable, because they must stay then.
@@ -123,7 +126,8 @@ func (c *Client) census(ctx context.Context, req *wirepb.Space) (*wirepb.SpaceRe
 func (c *Client) account(ctx context.Context, v *survey, h *Health, reply *wirepb.SpaceReply) (*SpaceAccount, error) {
 	a := &SpaceAccount{
 		TotalBytes: v.Reply.Statfs.GetTotalBytes(), FreeBytes: v.Reply.Statfs.GetFreeBytes(),
-		CountedNS: reply.Census.GetBeganNs(), Estimated: reply.Census.GetEstimated(), Actions: []SpaceAction{},
+		CountedNS: reply.Census.GetBeganNs(), Estimated: reply.Census.GetEstimated(), Deleting: reply.Deleting,
+		Actions: []SpaceAction{},
 	}
 	if reply.Total > 0 {
 		percent := 100 * float64(reply.Done) / float64(reply.Total)

@@ -181,7 +181,7 @@ func (s *spaceHolders) scheduledBytes() uint64 {
 // snapshotAction deletes the remaining snapshots of a set.
 func snapshotAction(set *wirepb.SnapshotHolding, snapshots []Snapshot) SpaceAction {
 	if len(snapshots) == 0 {
-		return newAction(spacePending, "deleted snapshots", set.Holding, stepAwaitDeletes)
+		return SpaceAction{}
 	}
 	if set.Safety {
 		return newAction(spaceSnapshots, units.Count(len(snapshots), "safety snapshot")+" of replication", set.Holding, stepSafety)

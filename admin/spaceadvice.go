@@ -73,12 +73,16 @@ func (a *SpaceAccount) advise(r *Reason, readOnly bool) {
 	if code := healthcheck.Code(r.Code); code == healthcheck.RewriteWaiting || code == healthcheck.DataMoving {
 		rest += " Rewriting resumes when an eighth of the capacity is free."
 	}
+	wait := ""
+	if a.Deleting {
+		wait = "Earlier deletions are still freeing space, so check the status again first. "
+	}
 	switch best := a.best(); {
 	case best != nil:
 		rest = " Otherwise delete " + rest
-		r.NextStep, r.AnonymousStep = best.advice()+rest, best.Anonymous().advice()+rest
+		r.NextStep, r.AnonymousStep = wait+best.advice()+rest, wait+best.Anonymous().advice()+rest
 	case a.CountedNS != 0:
-		r.NextStep = "Delete " + rest
+		r.NextStep = wait + "Delete " + rest
 	}
 }
 

@@ -122,6 +122,14 @@ func (c *Census) Step(r Reader) (*Holdings, error) {
 // Progress returns the bytes of shards that are counted, and a total that is above them.
 func (c *Census) Progress() (done, total uint64) { return c.raw, max(c.totalRaw, c.raw+1) }
 
+// Deleting reports whether deleted files, snapshots or backups have references left for OpReap.
+func Deleting(r Reader) (bool, error) {
+	qr := inspect(r)
+	queued := qr.AnyKey([]byte{schema.PrefixQueue}) || qr.AnyKey([]byte{schema.PrefixSnapshot, schema.SnapshotDeleted}) ||
+		qr.AnyKey([]byte{schema.PrefixBackup, schema.BackupDropped})
+	return queued, qr.Err()
+}
+
 // scan calls fn for the remaining rows in [lo, hi) while the budget lasts, and reports whether
 // none is left. fn may charge further costs, and must not use k and v after another read.
 func (c *Census) scan(qr *querier, lo, hi []byte, fn func(k, v []byte)) (done bool) {

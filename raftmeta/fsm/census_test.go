@@ -120,6 +120,11 @@ func TestCensusOfBackups(t *testing.T) {
 	h.wantHoldings(Holdings{Backups: Holding{120, 20}})
 	h.do(0, cfs.Op{Kind: cfs.OpDropBackup, Index: scheduled})
 	h.wantHoldings(Holdings{Backups: Holding{100, 0}, Pending: Holding{20, 20}})
+	before, _ := Deleting(h.kv)
+	h.reapAll()
+	if after, err := Deleting(h.kv); !before || after || err != nil {
+		t.Errorf("Deleting is %v before the reap and %v after it: %v", before, after, err)
+	}
 	h.do(0, cfs.Op{Kind: cfs.OpDropBackup, Index: manual})
 	h.reapAll()
 	h.wantHoldings(Holdings{})

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -46,10 +47,10 @@ func TestAdviceFreesFullCluster(t *testing.T) {
 	adviceOf(t, c, cfsadmin.Critical, "is held by")
 	harness.WantText(t, harness.Admin(t, c, "space"), "live files", "1 snapshot of /home", "metadata backups")
 	var ran []string
-	testkit.Eventually(t, "the status advises nothing about space", func() bool {
+	testkit.Eventually(t, "the cluster is healthy, and has no warning about space", func() bool {
 		h := status().Health
 		for _, r := range h.Reasons {
-			if step, _, found := strings.Cut(r.NextStep, "Otherwise delete files"); found {
+			if step, _, found := strings.Cut(r.NextStep, "Otherwise delete files"); found && !strings.Contains(step, "again first") {
 				for _, command := range commandsIn(step) {
 					file := filepath.Join(t.TempDir(), "backup")
 					harness.Admin(t, c, strings.Fields(strings.Replace(command, "FILE", file, 1))[1:]...)
@@ -58,7 +59,7 @@ func TestAdviceFreesFullCluster(t *testing.T) {
 				return false
 			}
 		}
-		return h.State == cfsadmin.Healthy
+		return h.State == cfsadmin.Healthy && !slices.Contains(h.Failing, "cluster-filling")
 	})
 	harness.WantText(t, strings.Join(ran, "\n"), "admin snapshot delete /home old", "--older")
 	if s := status(); s.Backups.Count == 0 || s.Space.Free < total/5 {

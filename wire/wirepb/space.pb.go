@@ -75,6 +75,7 @@ type SpaceReply struct {
 	// The progress of the census that is running; both are 0 if there is none.
 	Done          uint64 `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`
 	Total         uint64 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
+	Deleting      bool   `protobuf:"varint,4,opt,name=deleting,proto3" json:"deleting,omitempty"` // deleted files, snapshots or backups are still being released
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -128,6 +129,13 @@ func (x *SpaceReply) GetTotal() uint64 {
 		return x.Total
 	}
 	return 0
+}
+
+func (x *SpaceReply) GetDeleting() bool {
+	if x != nil {
+		return x.Deleting
+	}
+	return false
 }
 
 // Census counts bytes of file data, except in parity. Each byte is in one field.
@@ -382,12 +390,13 @@ const file_wire_wirepb_space_proto_rawDesc = "" +
 	"\n" +
 	"\x17wire/wirepb/space.proto\x12\rclaudefs.wire\"$\n" +
 	"\x05Space\x12\x1b\n" +
-	"\tmin_index\x18\x01 \x01(\x04R\bminIndex\"e\n" +
+	"\tmin_index\x18\x01 \x01(\x04R\bminIndex\"\x81\x01\n" +
 	"\n" +
 	"SpaceReply\x12-\n" +
 	"\x06census\x18\x01 \x01(\v2\x15.claudefs.wire.CensusR\x06census\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\x04R\x04done\x12\x14\n" +
-	"\x05total\x18\x03 \x01(\x04R\x05total\"\xdb\x03\n" +
+	"\x05total\x18\x03 \x01(\x04R\x05total\x12\x1a\n" +
+	"\bdeleting\x18\x04 \x01(\bR\bdeleting\"\xdb\x03\n" +
 	"\x06Census\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x19\n" +
 	"\bbegan_ns\x18\x02 \x01(\x10R\abeganNs\x12\x1c\n" +

@@ -9,6 +9,7 @@
 package census
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -76,12 +77,13 @@ func (s *Service) Serve(ctx context.Context, req *wirepb.Space) (*wirepb.SpaceRe
 			return nil, cfs.E("count the space", control.ContextKind(ctx), ctx.Err())
 		}
 	}
+	deleting, err := control.Read(s.log, fsm.Deleting)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.err != nil {
-		return nil, cfs.E("count the space", cfs.KindOf(s.err), s.err)
+	if err = cmp.Or(err, s.err); err != nil {
+		return nil, cfs.E("count the space", cfs.KindOf(err), err)
 	}
-	return &wirepb.SpaceReply{Census: s.last, Done: s.progress.Done, Total: s.progress.Total}, nil
+	return &wirepb.SpaceReply{Census: s.last, Done: s.progress.Done, Total: s.progress.Total, Deleting: deleting}, nil
 }
 
 // refresh starts a census if the last result is outdated. It returns the running one, or nil.

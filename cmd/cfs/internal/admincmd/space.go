@@ -78,6 +78,9 @@ func describeCount(a *admin.SpaceAccount) string {
 	if a.Estimated {
 		text += " The first five sizes are estimates from a sample."
 	}
+	if a.Deleting {
+		text += " Deletions are in progress."
+	}
 	if a.CountingPercent != nil {
 		text += fmt.Sprintf(" A new count is %.0f%% done.", *a.CountingPercent)
 	}
