@@ -152,6 +152,20 @@ func traceCollector(t *testing.T) (string, *atomic.Bool) {
 	return server.URL, joined
 }
 
+// silenceAlerts checks that mutes and the maintenance of a stopped server end all alerts.
+func silenceAlerts(t *testing.T, c *cluster.Cluster, p *prometheus, stopped int) {
+	run := func(line string) {
+		_, err := c.Admin(t.Context(), strings.Fields(line)...)
+		must(t, err)
+	}
+	run(fmt.Sprint("node maintenance --for 1h ", stopped))
+	run("health mute file-backup-old")
+	run("health mute metadata-backup-old --for 1h")
+	p.await(`absent(ALERTS) and on () claudefs_cluster_health{state="degraded"} == 1`)
+	run(fmt.Sprint("node maintenance --for 0 ", stopped))
+	p.await(`ALERTS{alertname="ClaudeFSNodeDown"}`)
+}
+
 func TestPrometheusAndOTLP(t *testing.T) {
 	testkit.Long(t)
 	if harness.InIdleChild(t) {
@@ -190,13 +204,15 @@ func TestPrometheusAndOTLP(t *testing.T) {
 	for _, alert := range []string{"Degraded", "NodeDown", "DeviceDown", "RedundancyReduced", "TargetDown", "BackupOld", "FileBackupOld"} {
 		p.await(`ALERTS{alertname="ClaudeFS` + alert + `"}`)
 	}
+	silenceAlerts(t, c, p, victim)
 	_, err = c.Admin(t.Context(), "device", "remove", fmt.Sprint(victim, "/0"), "--force")
 	must(t, err)
 	for _, query := range dashboardQueries(t) {
 		p.await(query)
 	}
 	for _, name := range regexp.MustCompile(`claudefs_\w+`).FindAllString(monitoringFile(t, "alerts.yml"), -1) {
-		if name != "claudefs_store_device_health_critical" { // Only NVMe devices have it.
+		// Only NVMe devices have the first, and silenceAlerts has needed the second.
+		if name != "claudefs_store_device_health_critical" && name != "claudefs_cluster_node_maintenance" {
 			p.await(name)
 		}
 	}
