@@ -395,8 +395,9 @@ func (t *task) isSaved(step *taskStep) bool {
 		named := strings.HasSuffix(filepath.Dir(file), t.path()) && strings.Contains(taskNames, path.Base(file))
 		// A mount that has opened the file by number cannot find its name once the rival has removed it.
 		named = named || t.rival.breaks && path.Base(file) == fmt.Sprint("inode-", uint64(t.ino))
-		// A second cut can outlast the search for the directories above the task's.
-		named = named || t.recut > sessionTimeout && strings.Contains(file, "/inode-") && path.Base(filepath.Dir(file)) == t.name
+		// A second cut can outlast the search for the name of the task's directory, or of one above it.
+		dir := path.Base(filepath.Dir(file))
+		named = named || t.recut > sessionTimeout && strings.Contains(file, "/inode-") && (dir == t.name || dir == fmt.Sprint("inode-", uint64(t.dir)))
 		if step.cell >= 0 {
 			cells = cells[min(step.cell, len(cells)):min(step.cell+1, len(cells))]
 		}
