@@ -26,6 +26,9 @@ func (fs *fileSystem) Create(cancel <-chan struct{}, in *gofuse.CreateIn, name s
 	if err := checkName(name); err != nil {
 		return r.end(err)
 	}
+	if err := fs.replacedViews.replace(r, &in.InHeader); err != nil {
+		return r.end(err)
+	}
 	k := entryKey{cfs.Ino(in.NodeId), name}
 	retrying := fs.retries.retrying(r.pid, k)
 	r.unclaimed = in.Flags&syscall.O_EXCL == 0

@@ -48,18 +48,19 @@ type fileSystem struct {
 	// mappingWarnings limits the warnings of warnOfSharedMapping.
 	mappingWarnings mappingWarnings
 
-	handleLog *handover.Log // nil unless the mount is recoverable
-	guard     *lossGuard    // nil unless the mount has been recovered
-	retries   retries
-	rechecker rechecker
-	movedDirs movedDirs
-	workDirs  workDirs
-	sizer     sizer
-	giving    giving
-	lockWaits chan struct{} // a place for each SetLkw
-	unlocking unlocking
-	kernel    *kernel.Conn // nil where nothing is mounted
-	caches    *caches
+	handleLog     *handover.Log // nil unless the mount is recoverable
+	guard         *lossGuard    // nil unless the mount has been recovered
+	retries       retries
+	rechecker     rechecker
+	movedDirs     movedDirs
+	replacedViews replacedViews
+	workDirs      workDirs
+	sizer         sizer
+	giving        giving
+	lockWaits     chan struct{} // a place for each SetLkw
+	unlocking     unlocking
+	kernel        *kernel.Conn // nil where nothing is mounted
+	caches        *caches
 
 	snapshotLease *client.SnapshotLease // nil unless the root is in a snapshot
 	snapshot      *snapshotCaches       // nil unless the kernel caches that snapshot

@@ -60,6 +60,9 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out 
 	if err := fs.rechecker.checkSetAttr(r, mask, in.Valid&gofuse.FATTR_FH != 0); err != nil {
 		return r.end(err)
 	}
+	if err := fs.replacedViews.replace(r, &in.InHeader); err != nil {
+		return r.end(err)
+	}
 	ino := cfs.Ino(in.NodeId)
 	var a cfs.Attr
 	owned := mask&(cfs.SetUID|cfs.SetGID) != 0

@@ -39,6 +39,7 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *gofuse.InHeader, name st
 		}
 	}
 	if err == nil {
+		fs.replacedViews.forget(a.Ino)
 		fs.fillEntry(r, out, k, &a)
 	}
 	return r.end(err)
@@ -60,6 +61,7 @@ func (fs *fileSystem) lookupInherited(r *request, h *gofuse.InHeader, k entryKey
 // so there is no node to release.
 func (fs *fileSystem) Forget(node, lookups uint64) {
 	fs.pageCache.invalidate(cfs.Ino(node))
+	fs.replacedViews.forget(cfs.Ino(node))
 	fs.snapshot.count(cfs.Ino(node), -int64(lookups))
 }
 
@@ -73,6 +75,9 @@ func (fs *fileSystem) make(r *request, h *gofuse.InHeader, name string, mode, um
 		err = fs.rechecker.checkInode(r, changeEntries)
 	} else {
 		err = fs.rechecker.checkPath(r, changeEntries, 0)
+	}
+	if err == nil && mode&cfs.ModeType != cfs.ModeDir {
+		err = fs.replacedViews.replace(r, h)
 	}
 	if err != nil {
 		return r.end(err)
@@ -165,7 +170,7 @@ func (fs *fileSystem) removed(h *gofuse.InHeader, name string, err error) error 
 func (fs *fileSystem) Rename(cancel <-chan struct{}, in *gofuse.RenameIn, name, newName string) gofuse.Status {
 	r := fs.begin(opRename, cancel, &in.InHeader)
 	dir := r.node
-	newDir, newStandIn := splitNode(in.Newdir)
+	newDir, newStandIn := fs.replacedViews.splitNode(in.Newdir)
 	fs.movedDirs.observe(r, "")
 	fs.movedDirs.renames.Add(1)
 	defer fs.movedDirs.renames.Add(-1)

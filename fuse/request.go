@@ -83,7 +83,7 @@ var _ context.Context = (*request)(nil)
 // begin starts a request; each ends with end.
 func (fs *fileSystem) begin(o op, interrupt <-chan struct{}, h *gofuse.InHeader) *request {
 	r := &request{fs: fs, op: o, pid: h.Pid, cred: cred(h), node: cfs.Ino(h.NodeId), start: time.Now(), interrupt: interrupt}
-	r.node, r.standIn = splitNode(h.NodeId)
+	r.node, r.standIn = fs.replacedViews.splitNode(h.NodeId)
 	r.thread, h.NodeId = h.Pid, uint64(r.node)
 	if fs.foreignProc {
 		r.pid = 0
