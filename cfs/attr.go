@@ -41,6 +41,9 @@ type Attr struct {
 	Volume VolumeID
 	// HasSnapshots marks a directory that cannot be removed because it has snapshots.
 	HasSnapshots bool
+	// Scratch marks the root of a scratch volume. In a snapshot that has left the volume out, LeftOut
+	// is set too, and the directory is empty.
+	Scratch, LeftOut bool
 	// ContentGen is the Gen of the last change to a file's content, or 0 if that may be Gen.
 	ContentGen uint64
 }

@@ -65,7 +65,8 @@ type ClientLimit struct {
 	Limit RateLimit
 }
 
-// MixedRow is an extent of a volume in a stripe that may also have bytes from outside a grant.
+// MixedRow is an extent of a volume that is to be copied out of its stripe, because that has dead
+// bytes, or may have bytes from outside a grant.
 type MixedRow struct {
 	ExtentRow
 	Volume VolumeID

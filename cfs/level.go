@@ -55,9 +55,11 @@ const (
 	LevelDelegations
 	// LevelMutes adds the mutes of health checks.
 	LevelMutes
+	// LevelScratch adds scratch volumes, and keeps the origins of a row that is relocated alone.
+	LevelScratch
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelMutes
+	MaxLevel = LevelScratch
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.

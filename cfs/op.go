@@ -119,7 +119,8 @@ const (
 	OpRemoveAccessKey
 	// OpSetVolume sets the quota of the volume whose root is {Ino, Quota}; another directory is
 	// NotFound. With Exclusive it makes the directory a volume, and an existing one is Exists.
-	// NoSpace is MaxVolumes, and Loop is MaxVolumeDepth.
+	// NoSpace is MaxVolumes, and Loop is MaxVolumeDepth. From LevelScratch on, {Flags: VolumeScratch}
+	// makes it a scratch volume, which is NotEmpty if it has any file, and Invalid for the root.
 	//
 	// This and the next two operations are Busy while the state is being upgraded to LevelVolumes.
 	// Creating a non-empty volume or removing one is also Busy while another is not VolumeReady.

@@ -81,7 +81,7 @@ const (
 	QueryScan
 	// QueryRelocations lists extent rows whose stripes should be copied for OpRelocate: Rows. {Ino,
 	// Index: the map, Off} is the position: zero at first, then Next.Ino, Next.End and Next.Off
-	// while More is set.
+	// while More is set. With {Sparse} it also lists rows that should be copied alone: SparseRows.
 	QueryRelocations
 	// QueryInodes is like QueryScan of the live tree, but lists only {Inos}, which must ascend.
 	QueryInodes
@@ -192,6 +192,9 @@ type Query struct {
 	// The leader forgets the files that have had no reason to move since then.
 	Since  uint64
 	Queued bool
+	// Sparse extends QueryRelocations to stripes with dead bytes that snapshots or backups keep in
+	// place. An older server ignores it.
+	Sparse bool
 
 	// Scan, if it has a Kind, marks a page of a background scan. The caller must wait for
 	// Answer.Pause before it sends its next page of that kind.
@@ -321,13 +324,14 @@ type Answer struct {
 	// Relayed is set if inline Extents stand in for stripes that a confined client may not open.
 	Relayed bool
 
-	Room      Room
-	Volumes   []Volume
-	Snapshots []Snapshot
-	Schedules []Schedule
-	Backups   []Backup
-	Inodes    []ScannedInode
-	Rows      []ExtentRow
+	Room       Room
+	Volumes    []Volume
+	Snapshots  []Snapshot
+	Schedules  []Schedule
+	Backups    []Backup
+	Inodes     []ScannedInode
+	Rows       []ExtentRow
+	SparseRows []MixedRow
 
 	Grants       []Grant
 	ClientLimits []ClientLimit

@@ -74,6 +74,10 @@ type Snapshot struct {
 	HeldBytes uint64
 }
 
+// IsReplicationSchedule reports whether the Schedule of a snapshot says that replication took it.
+// Such a snapshot is one of the root, and includes scratch volumes.
+func IsReplicationSchedule(name string) bool { return strings.Contains(name, "/") }
+
 // Schedule takes snapshots of a directory at an interval, and keeps the newest of them.
 type Schedule struct {
 	Dir   Ino

@@ -47,7 +47,13 @@ type Volume struct {
 	Quota         Quota
 	Bytes, Inodes uint64
 	Snapshots     uint32 // of its own directories
+	// ScratchSince is the log index at which it became a scratch volume, or 0. Later snapshots of the
+	// directories above it leave it out, except those of replication.
+	ScratchSince uint64
 }
+
+// VolumeScratch is a flag of OpSetVolume.
+const VolumeScratch uint32 = 1
 
 // VolumeSummary is what clients need to know about all volumes.
 type VolumeSummary struct {

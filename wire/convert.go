@@ -105,7 +105,7 @@ func AttrToPB(a *cfs.Attr) *wirepb.Attr {
 		Ino: uint64(a.Ino), Mode: a.Mode, Nlink: a.Nlink, Uid: a.UID, Gid: a.GID, Rdev: a.Rdev,
 		Size: a.Size, Blocks: a.Blocks, Map: a.Map, Gen: a.Gen, Owner: uint64(a.Owner),
 		AtimeNs: a.AtimeNS, MtimeNs: a.MtimeNS, CtimeNs: a.CtimeNS, BtimeNs: a.BtimeNS,
-		Volume: uint32(a.Volume), HasSnapshots: a.HasSnapshots, ContentGen: a.ContentGen,
+		Volume: uint32(a.Volume), HasSnapshots: a.HasSnapshots, ContentGen: a.ContentGen, Scratch: a.Scratch, LeftOut: a.LeftOut,
 	}
 }
 
@@ -118,7 +118,7 @@ func AttrFromPB(m *wirepb.Attr) cfs.Attr {
 		Ino: cfs.Ino(m.Ino), Mode: m.Mode, Nlink: m.Nlink, UID: m.Uid, GID: m.Gid, Rdev: m.Rdev,
 		Size: m.Size, Blocks: m.Blocks, Map: m.Map, Gen: m.Gen, Owner: cfs.SessionID(m.Owner),
 		AtimeNS: m.AtimeNs, MtimeNS: m.MtimeNs, CtimeNS: m.CtimeNs, BtimeNS: m.BtimeNs,
-		Volume: cfs.VolumeID(m.Volume), HasSnapshots: m.HasSnapshots, ContentGen: m.ContentGen,
+		Volume: cfs.VolumeID(m.Volume), HasSnapshots: m.HasSnapshots, ContentGen: m.ContentGen, Scratch: m.Scratch, LeftOut: m.LeftOut,
 	}
 }
 

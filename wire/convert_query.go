@@ -11,7 +11,7 @@ func QueryToPB(q *cfs.Query) *wirepb.Query {
 		Kind: uint32(q.Kind), Ino: uint64(q.Ino), Dir: uint64(q.Dir), Name: nameToPB(q.Name),
 		Off: q.Off, End: q.End, Limit: q.Limit, WithAttrs: q.WithAttrs, ByCookie: q.ByCookie, RecallIdle: q.RecallIdle,
 		ExportRoot: uint64(q.ExportRoot), Stride: q.Stride, RecordLen: q.RecordLen, Since: q.Since,
-		Queued: q.Queued, Passive: q.Passive, Scan: scanToPB(q.Scan), Subscription: subscriptionToPB(q.Subscription),
+		Queued: q.Queued, Sparse: q.Sparse, Passive: q.Passive, Scan: scanToPB(q.Scan), Subscription: subscriptionToPB(q.Subscription),
 		Pg: uint32(q.PG), StripeSession: uint64(q.Stripe.Session), StripeCounter: q.Stripe.Counter,
 		Stripes: list(q.Stripes, stripeRefToPB), BeforeNs: q.BeforeNS,
 		Session: uint64(q.Session), Epoch: q.Epoch, Open: q.Open, Write: q.Write, Lock: lockToPB(q.Lock), Index: q.Index, WaitMs: q.WaitMS,
@@ -44,7 +44,7 @@ func QueryFromPB(m *wirepb.Query) (*cfs.Query, error) {
 		Cred:  credFromPB(m.GetUid(), m.GetGid(), m.GetGroups(), m.GetEnforce()),
 		Ahead: list(m.GetAhead(), func(i uint64) cfs.Ino { return cfs.Ino(i) }), OpenListed: m.GetOpenListed(),
 		Stride: m.GetStride(), RecordLen: m.GetRecordLen(), Since: m.GetSince(),
-		Queued: m.GetQueued(), Passive: m.GetPassive(), Scan: r.scan(m.GetScan()), Subscription: r.subscription(m.GetSubscription()),
+		Queued: m.GetQueued(), Sparse: m.GetSparse(), Passive: m.GetPassive(), Scan: r.scan(m.GetScan()), Subscription: r.subscription(m.GetSubscription()),
 		Names: list(m.GetNames(), func(b []byte) string { return r.entry("name", b) }), Snapshot: m.GetSnapshot(),
 		Inos: list(m.GetInos(), func(i uint64) cfs.Ino { return cfs.Ino(i) }),
 		PGs:  list(m.GetPgs(), func(id uint32) cfs.PGID { return cfs.PGID(id) }),
@@ -89,7 +89,7 @@ func AnswerToPB(a *cfs.Answer) *wirepb.Answer {
 		}),
 		Room: quotaToPB(cfs.Quota(a.Room)), Volumes: list(a.Volumes, volumeToPB), Snapshots: list(a.Snapshots, snapshotToPB),
 		Schedules: list(a.Schedules, scheduleToPB), Backups: list(a.Backups, backupToPB),
-		Inodes: list(a.Inodes, scannedToPB), Rows: list(a.Rows, extentRowToPB),
+		Inodes: list(a.Inodes, scannedToPB), Rows: list(a.Rows, extentRowToPB), SparseRows: list(a.SparseRows, mixedRowToPB),
 		Grants: list(a.Grants, GrantToPB), ClientLimits: list(a.ClientLimits, clientLimitToPB), OwnerQuotas: list(a.OwnerQuotas, ownerQuotaToPB),
 	}
 	if a.Next != (cfs.Window{}) {
@@ -131,7 +131,7 @@ func AnswerFromPB(m *wirepb.Answer) (*cfs.Answer, error) {
 		}),
 		Room: cfs.Room(quotaFromPB(m.GetRoom())), Volumes: list(m.GetVolumes(), r.volume), Snapshots: list(m.GetSnapshots(), r.snapshot),
 		Schedules: list(m.GetSchedules(), r.schedule), Backups: list(m.GetBackups(), r.backup),
-		Inodes: list(m.GetInodes(), r.scanned), Rows: list(m.GetRows(), r.extentRow),
+		Inodes: list(m.GetInodes(), r.scanned), Rows: list(m.GetRows(), r.extentRow), SparseRows: list(m.GetSparseRows(), r.mixedRow),
 		Grants: list(m.GetGrants(), r.grant), ClientLimits: list(m.GetClientLimits(), r.clientLimit), OwnerQuotas: list(m.GetOwnerQuotas(), r.ownerQuota),
 	}
 	if m.GetMap() != nil {

@@ -52,3 +52,11 @@ func extentRowToPB(x cfs.ExtentRow) *wirepb.ExtentRow {
 func (r *refusal) extentRow(m *wirepb.ExtentRow) cfs.ExtentRow {
 	return cfs.ExtentRow{Ino: cfs.Ino(m.GetIno()), Map: m.GetMap(), Extent: r.extent(m.GetExtent())}
 }
+
+func mixedRowToPB(row cfs.MixedRow) *wirepb.MixedRow {
+	return &wirepb.MixedRow{Row: extentRowToPB(row.ExtentRow), Volume: uint32(row.Volume)}
+}
+
+func (r *refusal) mixedRow(m *wirepb.MixedRow) cfs.MixedRow {
+	return cfs.MixedRow{ExtentRow: r.extentRow(m.GetRow()), Volume: cfs.VolumeID(m.GetVolume())}
+}

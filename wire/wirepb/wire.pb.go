@@ -73,7 +73,7 @@ func (x AccessKeys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessKeys_Action.Descriptor instead.
 func (AccessKeys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71, 0}
 }
 
 type Backup_Action int32
@@ -128,7 +128,7 @@ func (x Backup_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Backup_Action.Descriptor instead.
 func (Backup_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73, 0}
 }
 
 type Keys_Action int32
@@ -180,7 +180,7 @@ func (x Keys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Keys_Action.Descriptor instead.
 func (Keys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75, 0}
 }
 
 // Hello opens every connection, in both directions.
@@ -484,6 +484,8 @@ type Attr struct {
 	Volume        uint32                 `protobuf:"varint,16,opt,name=volume,proto3" json:"volume,omitempty"`
 	HasSnapshots  bool                   `protobuf:"varint,17,opt,name=has_snapshots,json=hasSnapshots,proto3" json:"has_snapshots,omitempty"`
 	ContentGen    uint64                 `protobuf:"varint,18,opt,name=content_gen,json=contentGen,proto3" json:"content_gen,omitempty"`
+	Scratch       bool                   `protobuf:"varint,19,opt,name=scratch,proto3" json:"scratch,omitempty"`
+	LeftOut       bool                   `protobuf:"varint,20,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -642,6 +644,20 @@ func (x *Attr) GetContentGen() uint64 {
 		return x.ContentGen
 	}
 	return 0
+}
+
+func (x *Attr) GetScratch() bool {
+	if x != nil {
+		return x.Scratch
+	}
+	return false
+}
+
+func (x *Attr) GetLeftOut() bool {
+	if x != nil {
+		return x.LeftOut
+	}
+	return false
 }
 
 type Extent struct {
@@ -1440,6 +1456,7 @@ type Query struct {
 	Queued          bool                   `protobuf:"varint,40,opt,name=queued,proto3" json:"queued,omitempty"`
 	Passive         bool                   `protobuf:"varint,41,opt,name=passive,proto3" json:"passive,omitempty"`
 	Pgs             []uint32               `protobuf:"varint,42,rep,packed,name=pgs,proto3" json:"pgs,omitempty"`
+	Sparse          bool                   `protobuf:"varint,43,opt,name=sparse,proto3" json:"sparse,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1766,6 +1783,13 @@ func (x *Query) GetPgs() []uint32 {
 		return x.Pgs
 	}
 	return nil
+}
+
+func (x *Query) GetSparse() bool {
+	if x != nil {
+		return x.Sparse
+	}
+	return false
 }
 
 type Scan struct {
@@ -2400,6 +2424,7 @@ type Answer struct {
 	Sweep         bool                   `protobuf:"varint,40,opt,name=sweep,proto3" json:"sweep,omitempty"`
 	Resumed       bool                   `protobuf:"varint,41,opt,name=resumed,proto3" json:"resumed,omitempty"`
 	Quiet         bool                   `protobuf:"varint,42,opt,name=quiet,proto3" json:"quiet,omitempty"`
+	SparseRows    []*MixedRow            `protobuf:"bytes,43,rep,name=sparse_rows,json=sparseRows,proto3" json:"sparse_rows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2728,6 +2753,13 @@ func (x *Answer) GetQuiet() bool {
 	return false
 }
 
+func (x *Answer) GetSparseRows() []*MixedRow {
+	if x != nil {
+		return x.SparseRows
+	}
+	return nil
+}
+
 type Quota struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Bytes         uint64                 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
@@ -2791,6 +2823,7 @@ type Volume struct {
 	Bytes         uint64                 `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Inodes        uint64                 `protobuf:"varint,8,opt,name=inodes,proto3" json:"inodes,omitempty"`
 	Snapshots     uint32                 `protobuf:"varint,9,opt,name=snapshots,proto3" json:"snapshots,omitempty"`
+	ScratchSince  uint64                 `protobuf:"varint,10,opt,name=scratch_since,json=scratchSince,proto3" json:"scratch_since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2884,6 +2917,13 @@ func (x *Volume) GetInodes() uint64 {
 func (x *Volume) GetSnapshots() uint32 {
 	if x != nil {
 		return x.Snapshots
+	}
+	return 0
+}
+
+func (x *Volume) GetScratchSince() uint64 {
+	if x != nil {
+		return x.ScratchSince
 	}
 	return 0
 }
@@ -3506,6 +3546,58 @@ func (x *ExtentRow) GetExtent() *Extent {
 	return nil
 }
 
+type MixedRow struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Row           *ExtentRow             `protobuf:"bytes,1,opt,name=row,proto3" json:"row,omitempty"`
+	Volume        uint32                 `protobuf:"varint,2,opt,name=volume,proto3" json:"volume,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MixedRow) Reset() {
+	*x = MixedRow{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MixedRow) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MixedRow) ProtoMessage() {}
+
+func (x *MixedRow) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MixedRow.ProtoReflect.Descriptor instead.
+func (*MixedRow) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *MixedRow) GetRow() *ExtentRow {
+	if x != nil {
+		return x.Row
+	}
+	return nil
+}
+
+func (x *MixedRow) GetVolume() uint32 {
+	if x != nil {
+		return x.Volume
+	}
+	return 0
+}
+
 type Opened struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Attr          *Attr                  `protobuf:"bytes,1,opt,name=attr,proto3" json:"attr,omitempty"`
@@ -3516,7 +3608,7 @@ type Opened struct {
 
 func (x *Opened) Reset() {
 	*x = Opened{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3528,7 +3620,7 @@ func (x *Opened) String() string {
 func (*Opened) ProtoMessage() {}
 
 func (x *Opened) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3541,7 +3633,7 @@ func (x *Opened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opened.ProtoReflect.Descriptor instead.
 func (*Opened) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{31}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Opened) GetAttr() *Attr {
@@ -3573,7 +3665,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3585,7 +3677,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3598,7 +3690,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{32}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Lock) GetKind() uint32 {
@@ -3678,7 +3770,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3690,7 +3782,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3703,7 +3795,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{33}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Change) GetIndex() uint64 {
@@ -3859,7 +3951,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3871,7 +3963,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3884,7 +3976,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{34}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Consumer) GetName() []byte {
@@ -3942,7 +4034,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3954,7 +4046,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3967,7 +4059,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{35}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SessionInfo) GetId() uint64 {
@@ -4066,7 +4158,7 @@ type Watch struct {
 
 func (x *Watch) Reset() {
 	*x = Watch{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4078,7 +4170,7 @@ func (x *Watch) String() string {
 func (*Watch) ProtoMessage() {}
 
 func (x *Watch) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4091,7 +4183,7 @@ func (x *Watch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watch.ProtoReflect.Descriptor instead.
 func (*Watch) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{36}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Watch) GetSession() uint64 {
@@ -4127,7 +4219,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4139,7 +4231,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4152,7 +4244,7 @@ func (x *Ack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ack.ProtoReflect.Descriptor instead.
 func (*Ack) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{37}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Ack) GetId() uint64 {
@@ -4193,7 +4285,7 @@ type WatchReply struct {
 
 func (x *WatchReply) Reset() {
 	*x = WatchReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4205,7 +4297,7 @@ func (x *WatchReply) String() string {
 func (*WatchReply) ProtoMessage() {}
 
 func (x *WatchReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4218,7 +4310,7 @@ func (x *WatchReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchReply.ProtoReflect.Descriptor instead.
 func (*WatchReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{38}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *WatchReply) GetEpoch() uint64 {
@@ -4253,7 +4345,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4265,7 +4357,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4278,7 +4370,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{39}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Recall) GetId() uint64 {
@@ -4364,7 +4456,7 @@ type WaitLock struct {
 
 func (x *WaitLock) Reset() {
 	*x = WaitLock{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4376,7 +4468,7 @@ func (x *WaitLock) String() string {
 func (*WaitLock) ProtoMessage() {}
 
 func (x *WaitLock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4389,7 +4481,7 @@ func (x *WaitLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitLock.ProtoReflect.Descriptor instead.
 func (*WaitLock) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{40}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *WaitLock) GetSession() uint64 {
@@ -4424,7 +4516,7 @@ type CA struct {
 
 func (x *CA) Reset() {
 	*x = CA{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4436,7 +4528,7 @@ func (x *CA) String() string {
 func (*CA) ProtoMessage() {}
 
 func (x *CA) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4449,7 +4541,7 @@ func (x *CA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CA.ProtoReflect.Descriptor instead.
 func (*CA) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{41}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CA) GetCert() []byte {
@@ -4488,7 +4580,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4500,7 +4592,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4513,7 +4605,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{42}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Token) GetId() []byte {
@@ -4580,7 +4672,7 @@ type Enrolled struct {
 
 func (x *Enrolled) Reset() {
 	*x = Enrolled{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4592,7 +4684,7 @@ func (x *Enrolled) String() string {
 func (*Enrolled) ProtoMessage() {}
 
 func (x *Enrolled) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4605,7 +4697,7 @@ func (x *Enrolled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enrolled.ProtoReflect.Descriptor instead.
 func (*Enrolled) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{43}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Enrolled) GetKey() []byte {
@@ -4666,7 +4758,7 @@ type Enrol struct {
 
 func (x *Enrol) Reset() {
 	*x = Enrol{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4678,7 +4770,7 @@ func (x *Enrol) String() string {
 func (*Enrol) ProtoMessage() {}
 
 func (x *Enrol) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4691,7 +4783,7 @@ func (x *Enrol) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enrol.ProtoReflect.Descriptor instead.
 func (*Enrol) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{44}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Enrol) GetToken() string {
@@ -4749,7 +4841,7 @@ type EnrolReply struct {
 
 func (x *EnrolReply) Reset() {
 	*x = EnrolReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4761,7 +4853,7 @@ func (x *EnrolReply) String() string {
 func (*EnrolReply) ProtoMessage() {}
 
 func (x *EnrolReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4774,7 +4866,7 @@ func (x *EnrolReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrolReply.ProtoReflect.Descriptor instead.
 func (*EnrolReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{45}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *EnrolReply) GetCert() []byte {
@@ -4825,7 +4917,7 @@ type JoinQuery struct {
 
 func (x *JoinQuery) Reset() {
 	*x = JoinQuery{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4837,7 +4929,7 @@ func (x *JoinQuery) String() string {
 func (*JoinQuery) ProtoMessage() {}
 
 func (x *JoinQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4850,7 +4942,7 @@ func (x *JoinQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinQuery.ProtoReflect.Descriptor instead.
 func (*JoinQuery) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *JoinQuery) GetNonce() []byte {
@@ -4895,7 +4987,7 @@ type JoinOffer struct {
 
 func (x *JoinOffer) Reset() {
 	*x = JoinOffer{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4907,7 +4999,7 @@ func (x *JoinOffer) String() string {
 func (*JoinOffer) ProtoMessage() {}
 
 func (x *JoinOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4920,7 +5012,7 @@ func (x *JoinOffer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinOffer.ProtoReflect.Descriptor instead.
 func (*JoinOffer) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *JoinOffer) GetSeeds() []string {
@@ -4975,7 +5067,7 @@ type RateLimit struct {
 
 func (x *RateLimit) Reset() {
 	*x = RateLimit{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4987,7 +5079,7 @@ func (x *RateLimit) String() string {
 func (*RateLimit) ProtoMessage() {}
 
 func (x *RateLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5000,7 +5092,7 @@ func (x *RateLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateLimit.ProtoReflect.Descriptor instead.
 func (*RateLimit) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RateLimit) GetOps() uint64 {
@@ -5029,7 +5121,7 @@ type GrantVolume struct {
 
 func (x *GrantVolume) Reset() {
 	*x = GrantVolume{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5041,7 +5133,7 @@ func (x *GrantVolume) String() string {
 func (*GrantVolume) ProtoMessage() {}
 
 func (x *GrantVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5054,7 +5146,7 @@ func (x *GrantVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantVolume.ProtoReflect.Descriptor instead.
 func (*GrantVolume) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *GrantVolume) GetVolume() uint32 {
@@ -5099,7 +5191,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5111,7 +5203,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5124,7 +5216,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Grant) GetId() uint64 {
@@ -5179,7 +5271,7 @@ type Confinement struct {
 
 func (x *Confinement) Reset() {
 	*x = Confinement{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5191,7 +5283,7 @@ func (x *Confinement) String() string {
 func (*Confinement) ProtoMessage() {}
 
 func (x *Confinement) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5204,7 +5296,7 @@ func (x *Confinement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confinement.ProtoReflect.Descriptor instead.
 func (*Confinement) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Confinement) GetGrant() *Grant {
@@ -5231,7 +5323,7 @@ type ClientLimit struct {
 
 func (x *ClientLimit) Reset() {
 	*x = ClientLimit{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5243,7 +5335,7 @@ func (x *ClientLimit) String() string {
 func (*ClientLimit) ProtoMessage() {}
 
 func (x *ClientLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5256,7 +5348,7 @@ func (x *ClientLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientLimit.ProtoReflect.Descriptor instead.
 func (*ClientLimit) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ClientLimit) GetKey() []byte {
@@ -5285,7 +5377,7 @@ type AccessRules struct {
 
 func (x *AccessRules) Reset() {
 	*x = AccessRules{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5297,7 +5389,7 @@ func (x *AccessRules) String() string {
 func (*AccessRules) ProtoMessage() {}
 
 func (x *AccessRules) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5310,7 +5402,7 @@ func (x *AccessRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRules.ProtoReflect.Descriptor instead.
 func (*AccessRules) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AccessRules) GetVersion() uint64 {
@@ -5345,7 +5437,7 @@ type GrantRule struct {
 
 func (x *GrantRule) Reset() {
 	*x = GrantRule{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5357,7 +5449,7 @@ func (x *GrantRule) String() string {
 func (*GrantRule) ProtoMessage() {}
 
 func (x *GrantRule) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5370,7 +5462,7 @@ func (x *GrantRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantRule.ProtoReflect.Descriptor instead.
 func (*GrantRule) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *GrantRule) GetId() uint64 {
@@ -5407,7 +5499,7 @@ type OwnerQuota struct {
 
 func (x *OwnerQuota) Reset() {
 	*x = OwnerQuota{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5419,7 +5511,7 @@ func (x *OwnerQuota) String() string {
 func (*OwnerQuota) ProtoMessage() {}
 
 func (x *OwnerQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5432,7 +5524,7 @@ func (x *OwnerQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerQuota.ProtoReflect.Descriptor instead.
 func (*OwnerQuota) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *OwnerQuota) GetKind() uint32 {
@@ -5485,7 +5577,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5497,7 +5589,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5510,7 +5602,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Node) GetId() uint32 {
@@ -5579,7 +5671,7 @@ type Device struct {
 
 func (x *Device) Reset() {
 	*x = Device{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5591,7 +5683,7 @@ func (x *Device) String() string {
 func (*Device) ProtoMessage() {}
 
 func (x *Device) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5604,7 +5696,7 @@ func (x *Device) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Device.ProtoReflect.Descriptor instead.
 func (*Device) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Device) GetId() uint32 {
@@ -5681,7 +5773,7 @@ type Slot struct {
 
 func (x *Slot) Reset() {
 	*x = Slot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5693,7 +5785,7 @@ func (x *Slot) String() string {
 func (*Slot) ProtoMessage() {}
 
 func (x *Slot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5706,7 +5798,7 @@ func (x *Slot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slot.ProtoReflect.Descriptor instead.
 func (*Slot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Slot) GetDevice() uint32 {
@@ -5746,7 +5838,7 @@ type PG struct {
 
 func (x *PG) Reset() {
 	*x = PG{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5758,7 +5850,7 @@ func (x *PG) String() string {
 func (*PG) ProtoMessage() {}
 
 func (x *PG) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5771,7 +5863,7 @@ func (x *PG) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PG.ProtoReflect.Descriptor instead.
 func (*PG) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *PG) GetId() uint32 {
@@ -5862,7 +5954,7 @@ type Map struct {
 
 func (x *Map) Reset() {
 	*x = Map{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5874,7 +5966,7 @@ func (x *Map) String() string {
 func (*Map) ProtoMessage() {}
 
 func (x *Map) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5887,7 +5979,7 @@ func (x *Map) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Map.ProtoReflect.Descriptor instead.
 func (*Map) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Map) GetClusterId() string {
@@ -6065,7 +6157,7 @@ type SparseMap struct {
 
 func (x *SparseMap) Reset() {
 	*x = SparseMap{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6077,7 +6169,7 @@ func (x *SparseMap) String() string {
 func (*SparseMap) ProtoMessage() {}
 
 func (x *SparseMap) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6090,7 +6182,7 @@ func (x *SparseMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SparseMap.ProtoReflect.Descriptor instead.
 func (*SparseMap) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SparseMap) GetDroppedNodes() []uint32 {
@@ -6144,7 +6236,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6156,7 +6248,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6169,7 +6261,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Settings) GetRedundancy() uint32 {
@@ -6244,7 +6336,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6256,7 +6348,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6269,7 +6361,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Job) GetDevice() uint32 {
@@ -6361,7 +6453,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6373,7 +6465,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6386,7 +6478,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -6568,7 +6660,7 @@ type MountRecovery struct {
 
 func (x *MountRecovery) Reset() {
 	*x = MountRecovery{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6580,7 +6672,7 @@ func (x *MountRecovery) String() string {
 func (*MountRecovery) ProtoMessage() {}
 
 func (x *MountRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6593,7 +6685,7 @@ func (x *MountRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRecovery.ProtoReflect.Descriptor instead.
 func (*MountRecovery) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *MountRecovery) GetLostInodes() uint32 {
@@ -6624,7 +6716,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6636,7 +6728,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6649,7 +6741,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Gateway) GetSession() uint64 {
@@ -6697,7 +6789,7 @@ type Gateways struct {
 
 func (x *Gateways) Reset() {
 	*x = Gateways{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6709,7 +6801,7 @@ func (x *Gateways) String() string {
 func (*Gateways) ProtoMessage() {}
 
 func (x *Gateways) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6722,7 +6814,7 @@ func (x *Gateways) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateways.ProtoReflect.Descriptor instead.
 func (*Gateways) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Gateways) GetKeyPurpose() string {
@@ -6742,7 +6834,7 @@ type GatewaysReply struct {
 
 func (x *GatewaysReply) Reset() {
 	*x = GatewaysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6754,7 +6846,7 @@ func (x *GatewaysReply) String() string {
 func (*GatewaysReply) ProtoMessage() {}
 
 func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6767,7 +6859,7 @@ func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewaysReply.ProtoReflect.Descriptor instead.
 func (*GatewaysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *GatewaysReply) GetGateways() []*Gateway {
@@ -6800,7 +6892,7 @@ type AccessKey struct {
 
 func (x *AccessKey) Reset() {
 	*x = AccessKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6812,7 +6904,7 @@ func (x *AccessKey) String() string {
 func (*AccessKey) ProtoMessage() {}
 
 func (x *AccessKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6825,7 +6917,7 @@ func (x *AccessKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
 func (*AccessKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *AccessKey) GetId() string {
@@ -6888,7 +6980,7 @@ type AccessKeys struct {
 
 func (x *AccessKeys) Reset() {
 	*x = AccessKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6900,7 +6992,7 @@ func (x *AccessKeys) String() string {
 func (*AccessKeys) ProtoMessage() {}
 
 func (x *AccessKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6913,7 +7005,7 @@ func (x *AccessKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeys.ProtoReflect.Descriptor instead.
 func (*AccessKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *AccessKeys) GetAction() AccessKeys_Action {
@@ -6939,7 +7031,7 @@ type AccessKeysReply struct {
 
 func (x *AccessKeysReply) Reset() {
 	*x = AccessKeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6951,7 +7043,7 @@ func (x *AccessKeysReply) String() string {
 func (*AccessKeysReply) ProtoMessage() {}
 
 func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6964,7 +7056,7 @@ func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeysReply.ProtoReflect.Descriptor instead.
 func (*AccessKeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *AccessKeysReply) GetKeys() []*AccessKey {
@@ -6992,7 +7084,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7004,7 +7096,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7017,7 +7109,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Backup) GetAction() Backup_Action {
@@ -7088,7 +7180,7 @@ type BackupReply struct {
 
 func (x *BackupReply) Reset() {
 	*x = BackupReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7100,7 +7192,7 @@ func (x *BackupReply) String() string {
 func (*BackupReply) ProtoMessage() {}
 
 func (x *BackupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7113,7 +7205,7 @@ func (x *BackupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReply.ProtoReflect.Descriptor instead.
 func (*BackupReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *BackupReply) GetData() []byte {
@@ -7149,7 +7241,7 @@ type Keys struct {
 
 func (x *Keys) Reset() {
 	*x = Keys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7161,7 +7253,7 @@ func (x *Keys) String() string {
 func (*Keys) ProtoMessage() {}
 
 func (x *Keys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7174,7 +7266,7 @@ func (x *Keys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Keys.ProtoReflect.Descriptor instead.
 func (*Keys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Keys) GetAction() Keys_Action {
@@ -7212,7 +7304,7 @@ type KeysReply struct {
 
 func (x *KeysReply) Reset() {
 	*x = KeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7224,7 +7316,7 @@ func (x *KeysReply) String() string {
 func (*KeysReply) ProtoMessage() {}
 
 func (x *KeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7237,7 +7329,7 @@ func (x *KeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeysReply.ProtoReflect.Descriptor instead.
 func (*KeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *KeysReply) GetGroups() []*GroupKey {
@@ -7294,7 +7386,7 @@ type GroupKey struct {
 
 func (x *GroupKey) Reset() {
 	*x = GroupKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7306,7 +7398,7 @@ func (x *GroupKey) String() string {
 func (*GroupKey) ProtoMessage() {}
 
 func (x *GroupKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7319,7 +7411,7 @@ func (x *GroupKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupKey.ProtoReflect.Descriptor instead.
 func (*GroupKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *GroupKey) GetGroup() uint32 {
@@ -7361,7 +7453,7 @@ type DataKey struct {
 
 func (x *DataKey) Reset() {
 	*x = DataKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7373,7 +7465,7 @@ func (x *DataKey) String() string {
 func (*DataKey) ProtoMessage() {}
 
 func (x *DataKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7386,7 +7478,7 @@ func (x *DataKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataKey.ProtoReflect.Descriptor instead.
 func (*DataKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *DataKey) GetId() uint32 {
@@ -7462,7 +7554,7 @@ type ServerKeys struct {
 
 func (x *ServerKeys) Reset() {
 	*x = ServerKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7474,7 +7566,7 @@ func (x *ServerKeys) String() string {
 func (*ServerKeys) ProtoMessage() {}
 
 func (x *ServerKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7487,7 +7579,7 @@ func (x *ServerKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerKeys.ProtoReflect.Descriptor instead.
 func (*ServerKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ServerKeys) GetNode() uint32 {
@@ -7516,7 +7608,7 @@ type KeyReport struct {
 
 func (x *KeyReport) Reset() {
 	*x = KeyReport{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7528,7 +7620,7 @@ func (x *KeyReport) String() string {
 func (*KeyReport) ProtoMessage() {}
 
 func (x *KeyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7541,7 +7633,7 @@ func (x *KeyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyReport.ProtoReflect.Descriptor instead.
 func (*KeyReport) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *KeyReport) GetMasterKey() []byte {
@@ -7579,7 +7671,7 @@ type SpaceRequest struct {
 
 func (x *SpaceRequest) Reset() {
 	*x = SpaceRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7591,7 +7683,7 @@ func (x *SpaceRequest) String() string {
 func (*SpaceRequest) ProtoMessage() {}
 
 func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7604,7 +7696,7 @@ func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRequest.ProtoReflect.Descriptor instead.
 func (*SpaceRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *SpaceRequest) GetSpent() uint64 {
@@ -7647,7 +7739,7 @@ type SpaceGrant struct {
 
 func (x *SpaceGrant) Reset() {
 	*x = SpaceGrant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7659,7 +7751,7 @@ func (x *SpaceGrant) String() string {
 func (*SpaceGrant) ProtoMessage() {}
 
 func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7672,7 +7764,7 @@ func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceGrant.ProtoReflect.Descriptor instead.
 func (*SpaceGrant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *SpaceGrant) GetLimit() uint64 {
@@ -7716,7 +7808,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7728,7 +7820,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7741,7 +7833,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Replica) GetNext() []byte {
@@ -7784,7 +7876,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7796,7 +7888,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7809,7 +7901,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Fill) GetPg() uint32 {
@@ -7851,7 +7943,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7863,7 +7955,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7876,7 +7968,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *HeartbeatReply) GetMapVersion() uint64 {
@@ -7966,7 +8058,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7978,7 +8070,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7991,7 +8083,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Loss) GetNumber() uint64 {
@@ -8064,7 +8156,7 @@ type Replay struct {
 
 func (x *Replay) Reset() {
 	*x = Replay{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8076,7 +8168,7 @@ func (x *Replay) String() string {
 func (*Replay) ProtoMessage() {}
 
 func (x *Replay) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8089,7 +8181,7 @@ func (x *Replay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replay.ProtoReflect.Descriptor instead.
 func (*Replay) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Replay) GetAbsence() uint64 {
@@ -8131,7 +8223,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8143,7 +8235,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8156,7 +8248,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *StatusRequest) GetBrief() bool {
@@ -8204,7 +8296,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8216,7 +8308,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8229,7 +8321,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -8446,7 +8538,7 @@ type FileBackup struct {
 
 func (x *FileBackup) Reset() {
 	*x = FileBackup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8458,7 +8550,7 @@ func (x *FileBackup) String() string {
 func (*FileBackup) ProtoMessage() {}
 
 func (x *FileBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8471,7 +8563,7 @@ func (x *FileBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileBackup.ProtoReflect.Descriptor instead.
 func (*FileBackup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *FileBackup) GetCreatedNs() int64 {
@@ -8516,7 +8608,7 @@ type Admin struct {
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8528,7 +8620,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8541,7 +8633,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -8682,7 +8774,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8694,7 +8786,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8707,7 +8799,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -8753,7 +8845,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8765,7 +8857,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8778,7 +8870,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -8837,7 +8929,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8849,7 +8941,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8862,7 +8954,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *OpStats) GetName() string {
@@ -8910,7 +9002,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8922,7 +9014,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8935,7 +9027,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -8965,7 +9057,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8977,7 +9069,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8990,7 +9082,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -9031,7 +9123,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9043,7 +9135,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9056,7 +9148,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -9076,7 +9168,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9088,7 +9180,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9101,7 +9193,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -9135,7 +9227,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9147,7 +9239,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9160,7 +9252,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -9233,7 +9325,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9245,7 +9337,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9258,7 +9350,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *OpStage) GetName() string {
@@ -9321,7 +9413,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9333,7 +9425,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9346,7 +9438,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -9473,7 +9565,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9485,7 +9577,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9498,7 +9590,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -9551,7 +9643,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9563,7 +9655,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9576,7 +9668,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -9738,7 +9830,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9750,7 +9842,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9763,7 +9855,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -9799,7 +9891,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9811,7 +9903,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9824,7 +9916,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Check) GetId() uint64 {
@@ -9851,7 +9943,7 @@ type Restripe struct {
 
 func (x *Restripe) Reset() {
 	*x = Restripe{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9863,7 +9955,7 @@ func (x *Restripe) String() string {
 func (*Restripe) ProtoMessage() {}
 
 func (x *Restripe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9876,7 +9968,7 @@ func (x *Restripe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restripe.ProtoReflect.Descriptor instead.
 func (*Restripe) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Restripe) GetWindow() *Window {
@@ -9895,7 +9987,7 @@ type RestripeReply struct {
 
 func (x *RestripeReply) Reset() {
 	*x = RestripeReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9907,7 +9999,7 @@ func (x *RestripeReply) String() string {
 func (*RestripeReply) ProtoMessage() {}
 
 func (x *RestripeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9920,7 +10012,7 @@ func (x *RestripeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestripeReply.ProtoReflect.Descriptor instead.
 func (*RestripeReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *RestripeReply) GetRewritten() bool {
@@ -9946,7 +10038,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9958,7 +10050,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9971,7 +10063,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -10041,7 +10133,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10053,7 +10145,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10066,7 +10158,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -10136,7 +10228,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10148,7 +10240,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10161,7 +10253,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -10231,7 +10323,7 @@ type SnapshotReply struct {
 
 func (x *SnapshotReply) Reset() {
 	*x = SnapshotReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10243,7 +10335,7 @@ func (x *SnapshotReply) String() string {
 func (*SnapshotReply) ProtoMessage() {}
 
 func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10256,7 +10348,7 @@ func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReply.ProtoReflect.Descriptor instead.
 func (*SnapshotReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SnapshotReply) GetWindow() uint32 {
@@ -10277,7 +10369,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10289,7 +10381,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10302,7 +10394,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -10340,7 +10432,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10352,7 +10444,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10365,7 +10457,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -10419,7 +10511,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10431,7 +10523,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10444,7 +10536,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -10505,7 +10597,7 @@ type ShardRange struct {
 
 func (x *ShardRange) Reset() {
 	*x = ShardRange{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10517,7 +10609,7 @@ func (x *ShardRange) String() string {
 func (*ShardRange) ProtoMessage() {}
 
 func (x *ShardRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10530,7 +10622,7 @@ func (x *ShardRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRange.ProtoReflect.Descriptor instead.
 func (*ShardRange) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ShardRange) GetDevice() uint32 {
@@ -10594,7 +10686,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10606,7 +10698,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10619,7 +10711,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -10646,7 +10738,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10658,7 +10750,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10671,7 +10763,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -10699,7 +10791,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10711,7 +10803,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10724,7 +10816,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -10760,7 +10852,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10772,7 +10864,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10785,7 +10877,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -10826,7 +10918,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10838,7 +10930,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10851,7 +10943,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -10881,7 +10973,7 @@ type SessionFault struct {
 
 func (x *SessionFault) Reset() {
 	*x = SessionFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10893,7 +10985,7 @@ func (x *SessionFault) String() string {
 func (*SessionFault) ProtoMessage() {}
 
 func (x *SessionFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10906,7 +10998,7 @@ func (x *SessionFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
 func (*SessionFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *SessionFault) GetSession() uint64 {
@@ -10948,7 +11040,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10960,7 +11052,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10973,7 +11065,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *FetchState) GetPiece() uint64 {
@@ -11002,7 +11094,7 @@ type ScheduleFailure struct {
 
 func (x *ScheduleFailure) Reset() {
 	*x = ScheduleFailure{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11014,7 +11106,7 @@ func (x *ScheduleFailure) String() string {
 func (*ScheduleFailure) ProtoMessage() {}
 
 func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11027,7 +11119,7 @@ func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
 func (*ScheduleFailure) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *ScheduleFailure) GetPath() []byte {
@@ -11063,7 +11155,7 @@ type Mute struct {
 
 func (x *Mute) Reset() {
 	*x = Mute{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11075,7 +11167,7 @@ func (x *Mute) String() string {
 func (*Mute) ProtoMessage() {}
 
 func (x *Mute) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11088,7 +11180,7 @@ func (x *Mute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mute.ProtoReflect.Descriptor instead.
 func (*Mute) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Mute) GetCode() string {
@@ -11145,7 +11237,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x12\n" +
 	"\x04text\x18\x03 \x01(\tR\x04text\x12\x16\n" +
 	"\x06leader\x18\x04 \x01(\tR\x06leader\"\a\n" +
-	"\x05Empty\"\xaa\x03\n" +
+	"\x05Empty\"\xdf\x03\n" +
 	"\x04Attr\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x06R\x03ino\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
@@ -11166,7 +11258,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06volume\x18\x10 \x01(\rR\x06volume\x12#\n" +
 	"\rhas_snapshots\x18\x11 \x01(\bR\fhasSnapshots\x12\x1f\n" +
 	"\vcontent_gen\x18\x12 \x01(\x04R\n" +
-	"contentGen\"\x8c\x02\n" +
+	"contentGen\x12\x18\n" +
+	"\ascratch\x18\x13 \x01(\bR\ascratch\x12\x19\n" +
+	"\bleft_out\x18\x14 \x01(\bR\aleftOut\"\x8c\x02\n" +
 	"\x06Extent\x12\x10\n" +
 	"\x03off\x18\x01 \x01(\x04R\x03off\x12\x10\n" +
 	"\x03len\x18\x02 \x01(\x04R\x03len\x12\x12\n" +
@@ -11246,7 +11340,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06failed\x18\x02 \x01(\rR\x06failed\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12/\n" +
 	"\aresults\x18\x04 \x03(\v2\x15.claudefs.wire.ResultR\aresults\x12\x16\n" +
-	"\x06leased\x18\x05 \x01(\bR\x06leased\"\x85\t\n" +
+	"\x06leased\x18\x05 \x01(\bR\x06leased\"\x9d\t\n" +
 	"\x05Query\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x10\n" +
@@ -11296,7 +11390,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\fsubscription\x18' \x01(\v2\x1b.claudefs.wire.SubscriptionR\fsubscription\x12\x16\n" +
 	"\x06queued\x18( \x01(\bR\x06queued\x12\x18\n" +
 	"\apassive\x18) \x01(\bR\apassive\x12\x10\n" +
-	"\x03pgs\x18* \x03(\rR\x03pgs\"D\n" +
+	"\x03pgs\x18* \x03(\rR\x03pgs\x12\x16\n" +
+	"\x06sparse\x18+ \x01(\bR\x06sparse\"D\n" +
 	"\x04Scan\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\x04R\x04done\x12\x14\n" +
@@ -11343,7 +11438,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x03pos\x18\x01 \x01(\x04R\x03pos\x12\x0e\n" +
 	"\x02pg\x18\x02 \x01(\rR\x02pg\x12%\n" +
 	"\x0estripe_session\x18\x03 \x01(\x04R\rstripeSession\x12%\n" +
-	"\x0estripe_counter\x18\x04 \x01(\x04R\rstripeCounter\"\xb8\r\n" +
+	"\x0estripe_counter\x18\x04 \x01(\x04R\rstripeCounter\"\xf2\r\n" +
 	"\x06Answer\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12'\n" +
 	"\x04attr\x18\x02 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12%\n" +
@@ -11387,10 +11482,12 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\bpause_us\x18' \x01(\x04R\apauseUs\x12\x14\n" +
 	"\x05sweep\x18( \x01(\bR\x05sweep\x12\x18\n" +
 	"\aresumed\x18) \x01(\bR\aresumed\x12\x14\n" +
-	"\x05quiet\x18* \x01(\bR\x05quiet\"5\n" +
+	"\x05quiet\x18* \x01(\bR\x05quiet\x128\n" +
+	"\vsparse_rows\x18+ \x03(\v2\x17.claudefs.wire.MixedRowR\n" +
+	"sparseRows\"5\n" +
 	"\x05Quota\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12\x16\n" +
-	"\x06inodes\x18\x02 \x01(\x04R\x06inodes\"\xe6\x01\n" +
+	"\x06inodes\x18\x02 \x01(\x04R\x06inodes\"\x8b\x02\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\rR\x06parent\x12\x12\n" +
@@ -11400,7 +11497,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05quota\x18\x06 \x01(\v2\x14.claudefs.wire.QuotaR\x05quota\x12\x14\n" +
 	"\x05bytes\x18\a \x01(\x04R\x05bytes\x12\x16\n" +
 	"\x06inodes\x18\b \x01(\x04R\x06inodes\x12\x1c\n" +
-	"\tsnapshots\x18\t \x01(\rR\tsnapshots\"\xb3\x01\n" +
+	"\tsnapshots\x18\t \x01(\rR\tsnapshots\x12#\n" +
+	"\rscratch_since\x18\n" +
+	" \x01(\x04R\fscratchSince\"\xb3\x01\n" +
 	"\vDirSnapshot\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04root\x18\x02 \x01(\x06R\x04root\x12\x12\n" +
@@ -11454,7 +11553,10 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\tExtentRow\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x06R\x03ino\x12\x10\n" +
 	"\x03map\x18\x02 \x01(\rR\x03map\x12-\n" +
-	"\x06extent\x18\x03 \x01(\v2\x15.claudefs.wire.ExtentR\x06extent\"b\n" +
+	"\x06extent\x18\x03 \x01(\v2\x15.claudefs.wire.ExtentR\x06extent\"N\n" +
+	"\bMixedRow\x12*\n" +
+	"\x03row\x18\x01 \x01(\v2\x18.claudefs.wire.ExtentRowR\x03row\x12\x16\n" +
+	"\x06volume\x18\x02 \x01(\rR\x06volume\"b\n" +
 	"\x06Opened\x12'\n" +
 	"\x04attr\x18\x01 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12/\n" +
 	"\aextents\x18\x02 \x03(\v2\x15.claudefs.wire.ExtentR\aextents\"\x98\x01\n" +
@@ -12191,7 +12293,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 124)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 125)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),  // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),      // 1: claudefs.wire.Backup.Action
@@ -12227,117 +12329,118 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*Xattr)(nil),           // 31: claudefs.wire.Xattr
 	(*ScannedInode)(nil),    // 32: claudefs.wire.ScannedInode
 	(*ExtentRow)(nil),       // 33: claudefs.wire.ExtentRow
-	(*Opened)(nil),          // 34: claudefs.wire.Opened
-	(*Lock)(nil),            // 35: claudefs.wire.Lock
-	(*Change)(nil),          // 36: claudefs.wire.Change
-	(*Consumer)(nil),        // 37: claudefs.wire.Consumer
-	(*SessionInfo)(nil),     // 38: claudefs.wire.SessionInfo
-	(*Watch)(nil),           // 39: claudefs.wire.Watch
-	(*Ack)(nil),             // 40: claudefs.wire.Ack
-	(*WatchReply)(nil),      // 41: claudefs.wire.WatchReply
-	(*Recall)(nil),          // 42: claudefs.wire.Recall
-	(*WaitLock)(nil),        // 43: claudefs.wire.WaitLock
-	(*CA)(nil),              // 44: claudefs.wire.CA
-	(*Token)(nil),           // 45: claudefs.wire.Token
-	(*Enrolled)(nil),        // 46: claudefs.wire.Enrolled
-	(*Enrol)(nil),           // 47: claudefs.wire.Enrol
-	(*EnrolReply)(nil),      // 48: claudefs.wire.EnrolReply
-	(*JoinQuery)(nil),       // 49: claudefs.wire.JoinQuery
-	(*JoinOffer)(nil),       // 50: claudefs.wire.JoinOffer
-	(*RateLimit)(nil),       // 51: claudefs.wire.RateLimit
-	(*GrantVolume)(nil),     // 52: claudefs.wire.GrantVolume
-	(*Grant)(nil),           // 53: claudefs.wire.Grant
-	(*Confinement)(nil),     // 54: claudefs.wire.Confinement
-	(*ClientLimit)(nil),     // 55: claudefs.wire.ClientLimit
-	(*AccessRules)(nil),     // 56: claudefs.wire.AccessRules
-	(*GrantRule)(nil),       // 57: claudefs.wire.GrantRule
-	(*OwnerQuota)(nil),      // 58: claudefs.wire.OwnerQuota
-	(*Node)(nil),            // 59: claudefs.wire.Node
-	(*Device)(nil),          // 60: claudefs.wire.Device
-	(*Slot)(nil),            // 61: claudefs.wire.Slot
-	(*PG)(nil),              // 62: claudefs.wire.PG
-	(*Map)(nil),             // 63: claudefs.wire.Map
-	(*SparseMap)(nil),       // 64: claudefs.wire.SparseMap
-	(*Settings)(nil),        // 65: claudefs.wire.Settings
-	(*Job)(nil),             // 66: claudefs.wire.Job
-	(*Heartbeat)(nil),       // 67: claudefs.wire.Heartbeat
-	(*MountRecovery)(nil),   // 68: claudefs.wire.MountRecovery
-	(*Gateway)(nil),         // 69: claudefs.wire.Gateway
-	(*Gateways)(nil),        // 70: claudefs.wire.Gateways
-	(*GatewaysReply)(nil),   // 71: claudefs.wire.GatewaysReply
-	(*AccessKey)(nil),       // 72: claudefs.wire.AccessKey
-	(*AccessKeys)(nil),      // 73: claudefs.wire.AccessKeys
-	(*AccessKeysReply)(nil), // 74: claudefs.wire.AccessKeysReply
-	(*Backup)(nil),          // 75: claudefs.wire.Backup
-	(*BackupReply)(nil),     // 76: claudefs.wire.BackupReply
-	(*Keys)(nil),            // 77: claudefs.wire.Keys
-	(*KeysReply)(nil),       // 78: claudefs.wire.KeysReply
-	(*GroupKey)(nil),        // 79: claudefs.wire.GroupKey
-	(*DataKey)(nil),         // 80: claudefs.wire.DataKey
-	(*ServerKeys)(nil),      // 81: claudefs.wire.ServerKeys
-	(*KeyReport)(nil),       // 82: claudefs.wire.KeyReport
-	(*SpaceRequest)(nil),    // 83: claudefs.wire.SpaceRequest
-	(*SpaceGrant)(nil),      // 84: claudefs.wire.SpaceGrant
-	(*Replica)(nil),         // 85: claudefs.wire.Replica
-	(*Fill)(nil),            // 86: claudefs.wire.Fill
-	(*HeartbeatReply)(nil),  // 87: claudefs.wire.HeartbeatReply
-	(*Loss)(nil),            // 88: claudefs.wire.Loss
-	(*Replay)(nil),          // 89: claudefs.wire.Replay
-	(*StatusRequest)(nil),   // 90: claudefs.wire.StatusRequest
-	(*StatusReply)(nil),     // 91: claudefs.wire.StatusReply
-	(*FileBackup)(nil),      // 92: claudefs.wire.FileBackup
-	(*Admin)(nil),           // 93: claudefs.wire.Admin
-	(*AdminReply)(nil),      // 94: claudefs.wire.AdminReply
-	(*TopReply)(nil),        // 95: claudefs.wire.TopReply
-	(*OpStats)(nil),         // 96: claudefs.wire.OpStats
-	(*HotDir)(nil),          // 97: claudefs.wire.HotDir
-	(*Trace)(nil),           // 98: claudefs.wire.Trace
-	(*Slow)(nil),            // 99: claudefs.wire.Slow
-	(*SlowOp)(nil),          // 100: claudefs.wire.SlowOp
-	(*OpRecord)(nil),        // 101: claudefs.wire.OpRecord
-	(*OpStage)(nil),         // 102: claudefs.wire.OpStage
-	(*InspectReply)(nil),    // 103: claudefs.wire.InspectReply
-	(*FailedDevice)(nil),    // 104: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),      // 105: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),     // 106: claudefs.wire.ReportShard
-	(*Check)(nil),           // 107: claudefs.wire.Check
-	(*Restripe)(nil),        // 108: claudefs.wire.Restripe
-	(*RestripeReply)(nil),   // 109: claudefs.wire.RestripeReply
-	(*CheckReply)(nil),      // 110: claudefs.wire.CheckReply
-	(*Raft)(nil),            // 111: claudefs.wire.Raft
-	(*Snapshot)(nil),        // 112: claudefs.wire.Snapshot
-	(*SnapshotReply)(nil),   // 113: claudefs.wire.SnapshotReply
-	(*ShardKey)(nil),        // 114: claudefs.wire.ShardKey
-	(*PutShard)(nil),        // 115: claudefs.wire.PutShard
-	(*GetShard)(nil),        // 116: claudefs.wire.GetShard
-	(*ShardRange)(nil),      // 117: claudefs.wire.ShardRange
-	(*GetShardReply)(nil),   // 118: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),    // 119: claudefs.wire.DeleteShards
-	(*ListShards)(nil),      // 120: claudefs.wire.ListShards
-	(*ShardInfo)(nil),       // 121: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil), // 122: claudefs.wire.ListShardsReply
-	(*SessionFault)(nil),    // 123: claudefs.wire.SessionFault
-	(*FetchState)(nil),      // 124: claudefs.wire.FetchState
-	(*ScheduleFailure)(nil), // 125: claudefs.wire.ScheduleFailure
-	(*Mute)(nil),            // 126: claudefs.wire.Mute
-	(*Activity)(nil),        // 127: claudefs.wire.Activity
-	(*Outage)(nil),          // 128: claudefs.wire.Outage
-	(*Part)(nil),            // 129: claudefs.wire.Part
+	(*MixedRow)(nil),        // 34: claudefs.wire.MixedRow
+	(*Opened)(nil),          // 35: claudefs.wire.Opened
+	(*Lock)(nil),            // 36: claudefs.wire.Lock
+	(*Change)(nil),          // 37: claudefs.wire.Change
+	(*Consumer)(nil),        // 38: claudefs.wire.Consumer
+	(*SessionInfo)(nil),     // 39: claudefs.wire.SessionInfo
+	(*Watch)(nil),           // 40: claudefs.wire.Watch
+	(*Ack)(nil),             // 41: claudefs.wire.Ack
+	(*WatchReply)(nil),      // 42: claudefs.wire.WatchReply
+	(*Recall)(nil),          // 43: claudefs.wire.Recall
+	(*WaitLock)(nil),        // 44: claudefs.wire.WaitLock
+	(*CA)(nil),              // 45: claudefs.wire.CA
+	(*Token)(nil),           // 46: claudefs.wire.Token
+	(*Enrolled)(nil),        // 47: claudefs.wire.Enrolled
+	(*Enrol)(nil),           // 48: claudefs.wire.Enrol
+	(*EnrolReply)(nil),      // 49: claudefs.wire.EnrolReply
+	(*JoinQuery)(nil),       // 50: claudefs.wire.JoinQuery
+	(*JoinOffer)(nil),       // 51: claudefs.wire.JoinOffer
+	(*RateLimit)(nil),       // 52: claudefs.wire.RateLimit
+	(*GrantVolume)(nil),     // 53: claudefs.wire.GrantVolume
+	(*Grant)(nil),           // 54: claudefs.wire.Grant
+	(*Confinement)(nil),     // 55: claudefs.wire.Confinement
+	(*ClientLimit)(nil),     // 56: claudefs.wire.ClientLimit
+	(*AccessRules)(nil),     // 57: claudefs.wire.AccessRules
+	(*GrantRule)(nil),       // 58: claudefs.wire.GrantRule
+	(*OwnerQuota)(nil),      // 59: claudefs.wire.OwnerQuota
+	(*Node)(nil),            // 60: claudefs.wire.Node
+	(*Device)(nil),          // 61: claudefs.wire.Device
+	(*Slot)(nil),            // 62: claudefs.wire.Slot
+	(*PG)(nil),              // 63: claudefs.wire.PG
+	(*Map)(nil),             // 64: claudefs.wire.Map
+	(*SparseMap)(nil),       // 65: claudefs.wire.SparseMap
+	(*Settings)(nil),        // 66: claudefs.wire.Settings
+	(*Job)(nil),             // 67: claudefs.wire.Job
+	(*Heartbeat)(nil),       // 68: claudefs.wire.Heartbeat
+	(*MountRecovery)(nil),   // 69: claudefs.wire.MountRecovery
+	(*Gateway)(nil),         // 70: claudefs.wire.Gateway
+	(*Gateways)(nil),        // 71: claudefs.wire.Gateways
+	(*GatewaysReply)(nil),   // 72: claudefs.wire.GatewaysReply
+	(*AccessKey)(nil),       // 73: claudefs.wire.AccessKey
+	(*AccessKeys)(nil),      // 74: claudefs.wire.AccessKeys
+	(*AccessKeysReply)(nil), // 75: claudefs.wire.AccessKeysReply
+	(*Backup)(nil),          // 76: claudefs.wire.Backup
+	(*BackupReply)(nil),     // 77: claudefs.wire.BackupReply
+	(*Keys)(nil),            // 78: claudefs.wire.Keys
+	(*KeysReply)(nil),       // 79: claudefs.wire.KeysReply
+	(*GroupKey)(nil),        // 80: claudefs.wire.GroupKey
+	(*DataKey)(nil),         // 81: claudefs.wire.DataKey
+	(*ServerKeys)(nil),      // 82: claudefs.wire.ServerKeys
+	(*KeyReport)(nil),       // 83: claudefs.wire.KeyReport
+	(*SpaceRequest)(nil),    // 84: claudefs.wire.SpaceRequest
+	(*SpaceGrant)(nil),      // 85: claudefs.wire.SpaceGrant
+	(*Replica)(nil),         // 86: claudefs.wire.Replica
+	(*Fill)(nil),            // 87: claudefs.wire.Fill
+	(*HeartbeatReply)(nil),  // 88: claudefs.wire.HeartbeatReply
+	(*Loss)(nil),            // 89: claudefs.wire.Loss
+	(*Replay)(nil),          // 90: claudefs.wire.Replay
+	(*StatusRequest)(nil),   // 91: claudefs.wire.StatusRequest
+	(*StatusReply)(nil),     // 92: claudefs.wire.StatusReply
+	(*FileBackup)(nil),      // 93: claudefs.wire.FileBackup
+	(*Admin)(nil),           // 94: claudefs.wire.Admin
+	(*AdminReply)(nil),      // 95: claudefs.wire.AdminReply
+	(*TopReply)(nil),        // 96: claudefs.wire.TopReply
+	(*OpStats)(nil),         // 97: claudefs.wire.OpStats
+	(*HotDir)(nil),          // 98: claudefs.wire.HotDir
+	(*Trace)(nil),           // 99: claudefs.wire.Trace
+	(*Slow)(nil),            // 100: claudefs.wire.Slow
+	(*SlowOp)(nil),          // 101: claudefs.wire.SlowOp
+	(*OpRecord)(nil),        // 102: claudefs.wire.OpRecord
+	(*OpStage)(nil),         // 103: claudefs.wire.OpStage
+	(*InspectReply)(nil),    // 104: claudefs.wire.InspectReply
+	(*FailedDevice)(nil),    // 105: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),      // 106: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),     // 107: claudefs.wire.ReportShard
+	(*Check)(nil),           // 108: claudefs.wire.Check
+	(*Restripe)(nil),        // 109: claudefs.wire.Restripe
+	(*RestripeReply)(nil),   // 110: claudefs.wire.RestripeReply
+	(*CheckReply)(nil),      // 111: claudefs.wire.CheckReply
+	(*Raft)(nil),            // 112: claudefs.wire.Raft
+	(*Snapshot)(nil),        // 113: claudefs.wire.Snapshot
+	(*SnapshotReply)(nil),   // 114: claudefs.wire.SnapshotReply
+	(*ShardKey)(nil),        // 115: claudefs.wire.ShardKey
+	(*PutShard)(nil),        // 116: claudefs.wire.PutShard
+	(*GetShard)(nil),        // 117: claudefs.wire.GetShard
+	(*ShardRange)(nil),      // 118: claudefs.wire.ShardRange
+	(*GetShardReply)(nil),   // 119: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),    // 120: claudefs.wire.DeleteShards
+	(*ListShards)(nil),      // 121: claudefs.wire.ListShards
+	(*ShardInfo)(nil),       // 122: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil), // 123: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),    // 124: claudefs.wire.SessionFault
+	(*FetchState)(nil),      // 125: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil), // 126: claudefs.wire.ScheduleFailure
+	(*Mute)(nil),            // 127: claudefs.wire.Mute
+	(*Activity)(nil),        // 128: claudefs.wire.Activity
+	(*Outage)(nil),          // 129: claudefs.wire.Outage
+	(*Part)(nil),            // 130: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
 	7,   // 1: claudefs.wire.Op.extents:type_name -> claudefs.wire.Extent
 	7,   // 2: claudefs.wire.Op.expect:type_name -> claudefs.wire.Extent
 	8,   // 3: claudefs.wire.Op.epochs:type_name -> claudefs.wire.PGEpoch
-	59,  // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
-	60,  // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
-	62,  // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
-	66,  // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
-	35,  // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
-	44,  // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
-	45,  // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
-	46,  // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
-	65,  // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
+	60,  // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
+	61,  // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
+	63,  // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
+	67,  // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
+	36,  // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
+	45,  // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
+	46,  // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
+	47,  // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
+	66,  // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
 	24,  // 13: claudefs.wire.Op.quota:type_name -> claudefs.wire.Quota
 	9,   // 14: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
 	6,   // 15: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
@@ -12345,7 +12448,7 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 17: claudefs.wire.Result.new_dir:type_name -> claudefs.wire.Attr
 	11,  // 18: claudefs.wire.Reply.results:type_name -> claudefs.wire.Result
 	16,  // 19: claudefs.wire.Query.stripes:type_name -> claudefs.wire.StripeRef
-	35,  // 20: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
+	36,  // 20: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
 	14,  // 21: claudefs.wire.Query.scan:type_name -> claudefs.wire.Scan
 	15,  // 22: claudefs.wire.Query.subscription:type_name -> claudefs.wire.Subscription
 	16,  // 23: claudefs.wire.StripeInfo.ref:type_name -> claudefs.wire.StripeRef
@@ -12355,19 +12458,19 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	20,  // 27: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
 	7,   // 28: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
 	21,  // 29: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
-	63,  // 30: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
+	64,  // 30: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
 	22,  // 31: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
 	17,  // 32: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
 	18,  // 33: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
 	18,  // 34: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
 	19,  // 35: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
-	35,  // 36: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
-	36,  // 37: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
-	37,  // 38: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
-	38,  // 39: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
-	45,  // 40: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
-	46,  // 41: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
-	34,  // 42: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
+	36,  // 36: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
+	37,  // 37: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
+	38,  // 38: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
+	39,  // 39: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
+	46,  // 40: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
+	47,  // 41: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
+	35,  // 42: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
 	24,  // 43: claudefs.wire.Answer.room:type_name -> claudefs.wire.Quota
 	25,  // 44: claudefs.wire.Answer.volumes:type_name -> claudefs.wire.Volume
 	26,  // 45: claudefs.wire.Answer.snapshots:type_name -> claudefs.wire.DirSnapshot
@@ -12375,107 +12478,109 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	28,  // 47: claudefs.wire.Answer.backups:type_name -> claudefs.wire.BackupRecord
 	32,  // 48: claudefs.wire.Answer.inodes:type_name -> claudefs.wire.ScannedInode
 	33,  // 49: claudefs.wire.Answer.rows:type_name -> claudefs.wire.ExtentRow
-	53,  // 50: claudefs.wire.Answer.grants:type_name -> claudefs.wire.Grant
-	55,  // 51: claudefs.wire.Answer.client_limits:type_name -> claudefs.wire.ClientLimit
-	58,  // 52: claudefs.wire.Answer.owner_quotas:type_name -> claudefs.wire.OwnerQuota
-	24,  // 53: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
-	29,  // 54: claudefs.wire.Link.version:type_name -> claudefs.wire.Version
-	6,   // 55: claudefs.wire.ScannedInode.attr:type_name -> claudefs.wire.Attr
-	29,  // 56: claudefs.wire.ScannedInode.content:type_name -> claudefs.wire.Version
-	29,  // 57: claudefs.wire.ScannedInode.permissions:type_name -> claudefs.wire.Version
-	29,  // 58: claudefs.wire.ScannedInode.times:type_name -> claudefs.wire.Version
-	30,  // 59: claudefs.wire.ScannedInode.links:type_name -> claudefs.wire.Link
-	31,  // 60: claudefs.wire.ScannedInode.xattrs:type_name -> claudefs.wire.Xattr
-	7,   // 61: claudefs.wire.ExtentRow.extent:type_name -> claudefs.wire.Extent
-	6,   // 62: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
-	7,   // 63: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
-	6,   // 64: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
-	7,   // 65: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
-	40,  // 66: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
-	6,   // 67: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
-	42,  // 68: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
-	35,  // 69: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
-	49,  // 70: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
-	50,  // 71: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
-	52,  // 72: claudefs.wire.Grant.volumes:type_name -> claudefs.wire.GrantVolume
-	51,  // 73: claudefs.wire.Grant.limit:type_name -> claudefs.wire.RateLimit
-	53,  // 74: claudefs.wire.Confinement.grant:type_name -> claudefs.wire.Grant
-	51,  // 75: claudefs.wire.ClientLimit.limit:type_name -> claudefs.wire.RateLimit
-	57,  // 76: claudefs.wire.AccessRules.grants:type_name -> claudefs.wire.GrantRule
-	55,  // 77: claudefs.wire.AccessRules.clients:type_name -> claudefs.wire.ClientLimit
-	51,  // 78: claudefs.wire.GrantRule.limit:type_name -> claudefs.wire.RateLimit
-	24,  // 79: claudefs.wire.OwnerQuota.quota:type_name -> claudefs.wire.Quota
-	61,  // 80: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
-	59,  // 81: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
-	60,  // 82: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
-	62,  // 83: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
-	66,  // 84: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
-	65,  // 85: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
-	54,  // 86: claudefs.wire.Map.confinement:type_name -> claudefs.wire.Confinement
-	64,  // 87: claudefs.wire.Map.sparse:type_name -> claudefs.wire.SparseMap
-	59,  // 88: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
-	60,  // 89: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
-	86,  // 90: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
-	85,  // 91: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
-	83,  // 92: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
-	69,  // 93: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
-	82,  // 94: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
-	51,  // 95: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	127, // 96: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
-	89,  // 97: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
-	88,  // 98: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
-	68,  // 99: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
-	69,  // 100: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
-	0,   // 101: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
-	72,  // 102: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
-	72,  // 103: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
-	1,   // 104: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
-	2,   // 105: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
-	79,  // 106: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
-	80,  // 107: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
-	81,  // 108: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
-	56,  // 109: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
-	82,  // 110: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
-	84,  // 111: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
-	51,  // 112: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
-	63,  // 113: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	21,  // 114: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	19,  // 115: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	69,  // 116: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	92,  // 117: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	126, // 118: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
-	123, // 119: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
-	88,  // 120: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
-	128, // 121: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
-	14,  // 122: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
-	125, // 123: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
-	53,  // 124: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
-	51,  // 125: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
-	96,  // 126: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	97,  // 127: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	96,  // 128: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	100, // 129: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	101, // 130: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	102, // 131: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	105, // 132: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	86,  // 133: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	104, // 134: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	129, // 135: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	114, // 136: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	18,  // 137: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	114, // 138: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	114, // 139: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	117, // 140: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
-	114, // 141: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	114, // 142: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	114, // 143: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	121, // 144: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	85,  // 145: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	146, // [146:146] is the sub-list for method output_type
-	146, // [146:146] is the sub-list for method input_type
-	146, // [146:146] is the sub-list for extension type_name
-	146, // [146:146] is the sub-list for extension extendee
-	0,   // [0:146] is the sub-list for field type_name
+	54,  // 50: claudefs.wire.Answer.grants:type_name -> claudefs.wire.Grant
+	56,  // 51: claudefs.wire.Answer.client_limits:type_name -> claudefs.wire.ClientLimit
+	59,  // 52: claudefs.wire.Answer.owner_quotas:type_name -> claudefs.wire.OwnerQuota
+	34,  // 53: claudefs.wire.Answer.sparse_rows:type_name -> claudefs.wire.MixedRow
+	24,  // 54: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
+	29,  // 55: claudefs.wire.Link.version:type_name -> claudefs.wire.Version
+	6,   // 56: claudefs.wire.ScannedInode.attr:type_name -> claudefs.wire.Attr
+	29,  // 57: claudefs.wire.ScannedInode.content:type_name -> claudefs.wire.Version
+	29,  // 58: claudefs.wire.ScannedInode.permissions:type_name -> claudefs.wire.Version
+	29,  // 59: claudefs.wire.ScannedInode.times:type_name -> claudefs.wire.Version
+	30,  // 60: claudefs.wire.ScannedInode.links:type_name -> claudefs.wire.Link
+	31,  // 61: claudefs.wire.ScannedInode.xattrs:type_name -> claudefs.wire.Xattr
+	7,   // 62: claudefs.wire.ExtentRow.extent:type_name -> claudefs.wire.Extent
+	33,  // 63: claudefs.wire.MixedRow.row:type_name -> claudefs.wire.ExtentRow
+	6,   // 64: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
+	7,   // 65: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
+	6,   // 66: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
+	7,   // 67: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
+	41,  // 68: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
+	6,   // 69: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
+	43,  // 70: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
+	36,  // 71: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
+	50,  // 72: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
+	51,  // 73: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
+	53,  // 74: claudefs.wire.Grant.volumes:type_name -> claudefs.wire.GrantVolume
+	52,  // 75: claudefs.wire.Grant.limit:type_name -> claudefs.wire.RateLimit
+	54,  // 76: claudefs.wire.Confinement.grant:type_name -> claudefs.wire.Grant
+	52,  // 77: claudefs.wire.ClientLimit.limit:type_name -> claudefs.wire.RateLimit
+	58,  // 78: claudefs.wire.AccessRules.grants:type_name -> claudefs.wire.GrantRule
+	56,  // 79: claudefs.wire.AccessRules.clients:type_name -> claudefs.wire.ClientLimit
+	52,  // 80: claudefs.wire.GrantRule.limit:type_name -> claudefs.wire.RateLimit
+	24,  // 81: claudefs.wire.OwnerQuota.quota:type_name -> claudefs.wire.Quota
+	62,  // 82: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
+	60,  // 83: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
+	61,  // 84: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
+	63,  // 85: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
+	67,  // 86: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
+	66,  // 87: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
+	55,  // 88: claudefs.wire.Map.confinement:type_name -> claudefs.wire.Confinement
+	65,  // 89: claudefs.wire.Map.sparse:type_name -> claudefs.wire.SparseMap
+	60,  // 90: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
+	61,  // 91: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
+	87,  // 92: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
+	86,  // 93: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
+	84,  // 94: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
+	70,  // 95: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
+	83,  // 96: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
+	52,  // 97: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
+	128, // 98: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	90,  // 99: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
+	89,  // 100: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
+	69,  // 101: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
+	70,  // 102: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
+	0,   // 103: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
+	73,  // 104: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
+	73,  // 105: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
+	1,   // 106: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
+	2,   // 107: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
+	80,  // 108: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
+	81,  // 109: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
+	82,  // 110: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
+	57,  // 111: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
+	83,  // 112: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
+	85,  // 113: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	52,  // 114: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
+	64,  // 115: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	21,  // 116: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	19,  // 117: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	70,  // 118: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
+	93,  // 119: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
+	127, // 120: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
+	124, // 121: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	89,  // 122: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
+	129, // 123: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	14,  // 124: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
+	126, // 125: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	54,  // 126: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	52,  // 127: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	97,  // 128: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	98,  // 129: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	97,  // 130: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	101, // 131: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	102, // 132: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	103, // 133: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	106, // 134: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	87,  // 135: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	105, // 136: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	130, // 137: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	115, // 138: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	18,  // 139: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	115, // 140: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	115, // 141: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	118, // 142: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
+	115, // 143: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	115, // 144: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	115, // 145: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	122, // 146: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	86,  // 147: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	148, // [148:148] is the sub-list for method output_type
+	148, // [148:148] is the sub-list for method input_type
+	148, // [148:148] is the sub-list for extension type_name
+	148, // [148:148] is the sub-list for extension extendee
+	0,   // [0:148] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -12490,7 +12595,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   124,
+			NumMessages:   125,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
