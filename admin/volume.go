@@ -31,12 +31,14 @@ type Volume struct {
 	QuotaBytes  uint64       `json:"quota_bytes"`  // 0 if there is no limit
 	QuotaInodes uint64       `json:"quota_inodes"` // 0 if there is no limit
 	Snapshots   uint32       `json:"snapshots"`    // of its own directories
+	// Scratch is set if the snapshots and file backups of the directories above it leave it out.
+	Scratch bool `json:"scratch"`
 }
 
 func newVolume(v *cfs.Volume) *Volume {
 	return &Volume{
 		ID: v.ID, Parent: v.Parent, Path: v.Path, Ino: v.Root, State: v.State.String(), UsedBytes: v.Bytes, UsedInodes: v.Inodes,
-		QuotaBytes: v.Quota.Bytes, QuotaInodes: v.Quota.Inodes, Snapshots: v.Snapshots,
+		QuotaBytes: v.Quota.Bytes, QuotaInodes: v.Quota.Inodes, Snapshots: v.Snapshots, Scratch: v.ScratchSince != 0,
 	}
 }
 
@@ -112,19 +114,30 @@ func (c *Client) Volumes(ctx context.Context, dir string) ([]Volume, error) {
 		return nil, err
 	}
 	volumes := []Volume{}
+	err = c.eachVolume(ctx, func(v *cfs.Volume) {
+		if v.ID == attr.Volume || isBelow(v.Path, path.Clean(dir)) {
+			volumes = append(volumes, *newVolume(v))
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	slices.SortFunc(volumes, func(a, b Volume) int { return cmp.Compare(a.Path, b.Path) })
+	return volumes, nil
+}
+
+func (c *Client) eachVolume(ctx context.Context, fn func(*cfs.Volume)) error {
 	for q := (&cfs.Query{Kind: cfs.QueryVolumes}); ; {
 		a, err := c.conn().Query(ctx, q)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		for _, v := range a.Volumes {
-			if q.Off = uint64(v.ID) + 1; v.ID == attr.Volume || isBelow(v.Path, path.Clean(dir)) {
-				volumes = append(volumes, *newVolume(&v))
-			}
+			q.Off = uint64(v.ID) + 1
+			fn(&v)
 		}
 		if !a.More || len(a.Volumes) == 0 {
-			slices.SortFunc(volumes, func(a, b Volume) int { return cmp.Compare(a.Path, b.Path) })
-			return volumes, nil
+			return nil
 		}
 	}
 }
@@ -134,8 +147,11 @@ func (c *Client) Volumes(ctx context.Context, dir string) ([]Volume, error) {
 // complete once the state is "ready". If the directory is a volume, the error is of kind
 // cfs.Exists.
 func (c *Client) CreateVolume(ctx context.Context, dir string, quota cfs.Quota, opt Options) (*Volume, error) {
+	return c.createVolume(ctx, dir, cfs.Op{Kind: cfs.OpSetVolume, Exclusive: true, Quota: quota}, opt)
+}
+
+func (c *Client) createVolume(ctx context.Context, dir string, op cfs.Op, opt Options) (*Volume, error) {
 	exists := cfs.Errorf("", cfs.Exists, `%q is already a volume: change its quota with "cfs admin volume set"`, dir)
-	op := cfs.Op{Kind: cfs.OpSetVolume, Exclusive: true, Quota: quota}
 	attr, err := c.liveDir(ctx, dir)
 	if errors.Is(err, cfs.NotFound) {
 		attr, err = c.liveDir(ctx, path.Dir(path.Clean(dir)))
@@ -149,7 +165,10 @@ func (c *Client) CreateVolume(ctx context.Context, dir string, quota cfs.Quota, 
 	if v, err := c.volumeByID(ctx, attr.Volume); err != nil {
 		return nil, err
 	} else if v != nil && v.Root == op.Ino {
-		return nil, exists
+		if op.Flags&cfs.VolumeScratch == 0 || v.ScratchSince != 0 {
+			return nil, exists
+		}
+		op.Exclusive, op.Quota = false, cfs.Quota{Bytes: cmp.Or(op.Quota.Bytes, v.Quota.Bytes), Inodes: cmp.Or(op.Quota.Inodes, v.Quota.Inodes)}
 	}
 	if err := c.changeVolumes(ctx, dir, exists, op); err != nil {
 		return nil, err

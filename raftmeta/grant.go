@@ -291,6 +291,18 @@ func (s *asked) later() (keys []lease.Key) {
 	return keys
 }
 
+// restoreName is the name under which "cfs admin snapshot restore" connects.
+const restoreName = "cfs admin snapshot restore"
+
+// protectScratch stops an older snapshot restore at a scratch volume, live or in a snapshot. With
+// --delete it would delete the files that the snapshot has left out.
+func protectScratch(q *cfs.Query, a *cfs.Answer, p *wire.Peer) error {
+	if q.Kind == cfs.QueryReadDir && a.Attr.Scratch && p != nil && p.Levels.Max < cfs.LevelScratch && p.Name == restoreName {
+		return cfs.Errorf("", cfs.Unsupported, "version %s cannot restore a tree with a scratch volume: install a newer version", p.Version)
+	}
+	return nil
+}
+
 // exposeSnapshots withholds the lease on the listing of a directory with snapshots from an older
 // client, which would conclude from the listing that cfs.SnapshotsDirName does not exist.
 func exposeSnapshots(q *cfs.Query, a *cfs.Answer, p *wire.Peer) {

@@ -150,6 +150,9 @@ func (n *Node) serveQuery(ctx context.Context, r *wire.Request) (wire.Response, 
 		return wire.Response{Body: reply}, nil
 	}
 	a, err := n.confinedQuery(ctx, q, r.Peer)
+	if err == nil {
+		err = protectScratch(q, a, r.Peer)
+	}
 	if err != nil {
 		return wire.Response{}, err
 	}

@@ -44,13 +44,17 @@ func (vw *view) newestIn(c schema.Cover) (id uint64) {
 	if newest == 0 || newest < c.Born || c.Died == 0 {
 		return 0
 	}
-	var above []cfs.VolumeID // nil for all
+	var above []cfs.VolumeID // see snapshotSearch.newest
 	if _, ok := vw.Get(schema.VolumeKey(c.Volume)); !ok {
 		id = newest
 	} else {
 		vw.lineage(c.Volume, func(v schema.Volume) bool {
 			id, above = max(id, v.Newest), append(above, v.ID)
-			return true
+			leftOut := v.ScratchSince != 0 && v.ScratchSince <= c.Born
+			if leftOut {
+				id, above = max(id, vw.Counter(schema.NewestFull)), append(above, fullSnapshots)
+			}
+			return !leftOut
 		})
 	}
 	if id >= c.Died {
@@ -150,9 +154,8 @@ func (iw *imageWriter) reap() {
 		}
 		id := schema.Uint64(k[2:])
 		keys, all := iw.FirstKeys(schema.ImageIndexKey(id, nil), schema.ImageIndexKey(id+1, nil), budget)
-		previous := map[cfs.VolumeID]uint64{}
 		for _, key := range keys {
-			iw.reapImage(key[9:], id, previous)
+			iw.reapImage(key[9:], id)
 		}
 		if budget -= len(keys); !all {
 			return
@@ -161,8 +164,8 @@ func (iw *imageWriter) reap() {
 	}
 }
 
-// reapImage handles one image. previous caches the snapshot before id for each volume.
-func (iw *imageWriter) reapImage(key []byte, id uint64, previous map[cfs.VolumeID]uint64) {
+// reapImage handles one image.
+func (iw *imageWriter) reapImage(key []byte, id uint64) {
 	m, ok := txn.Load(&iw.View, schema.ImageKey(key, id), schema.DecodeImage)
 	if !ok {
 		iw.Corrupt(schema.ImageKey(key, id))
@@ -170,12 +173,7 @@ func (iw *imageWriter) reapImage(key []byte, id uint64, previous map[cfs.VolumeI
 	}
 	iw.Delete(schema.ImageKey(key, id))
 	iw.Delete(schema.ImageIndexKey(id, key))
-	heir, known := previous[m.Volume]
-	if !known {
-		heir = iw.newestIn(schema.Cover{Volume: m.Volume, Died: id})
-		previous[m.Volume] = heir
-	}
-	if heir != 0 && heir >= m.Born && !iw.hasImage(key, heir, id) {
+	if heir := iw.newestIn(schema.Cover{Volume: m.Volume, Born: m.Born, Died: id}); heir != 0 && !iw.hasImage(key, heir, id) {
 		iw.store(key, heir, m)
 		return
 	}

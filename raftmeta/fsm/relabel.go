@@ -99,7 +99,7 @@ func (t *tx) relabel(n *schema.Inode, to cfs.VolumeID) bool {
 		return false
 	case n.Volume == to:
 		return false
-	case n.Nlink > 0 && !t.contains(t.effective(n.Volume), to):
+	case n.Nlink > 0 && !t.coveredBy(t.effective(n.Volume), to):
 		// The volume that it leaves may have snapshots of it, or another of its names.
 		n.IsShared = true
 	}
@@ -116,6 +116,7 @@ func (t *tx) reparent(id, parent cfs.VolumeID) {
 	if v.Parent == parent || t.contains(id, parent) {
 		return
 	}
+	t.keepCovered(id, parent)
 	t.addVolumeUsage(parent, v.Bytes, v.Inodes)
 	t.addVolumeUsage(v.Parent, -v.Bytes, -v.Inodes)
 	v.Parent = parent

@@ -22,6 +22,7 @@ type inodeScan struct {
 	a    *cfs.Answer
 	size int
 
+	snap *schema.Snapshot // nil for the live state
 	// Of a snapshot: the newest generation in it, its root, and which directories are below that.
 	newest uint64
 	root   cfs.Ino
@@ -39,7 +40,7 @@ func (qr *querier) scanInodes(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 		if !ok {
 			return cfs.Stale
 		}
-		s.t, s.newest, s.root, a.Next.End = qr.at(snap), snap.ID, snap.Dir, snap.ID
+		s.t, s.snap, s.newest, s.root, a.Next.End = qr.at(snap), snap, snap.ID, snap.Dir, snap.ID
 	}
 	candidates := s.candidates
 	if q.Kind == cfs.QueryInodes {
@@ -163,9 +164,9 @@ func (s *inodeScan) xattrs(i cfs.Ino) (all []cfs.Xattr) {
 	return all
 }
 
-// contains reports whether a directory is the scan's root or lies below it.
+// contains reports whether the entries of a directory are in the scanned tree.
 func (s *inodeScan) contains(dir cfs.Ino) bool {
-	if s.root == cfs.RootIno {
+	if s.snap == nil && s.root == cfs.RootIno {
 		return true
 	}
 	var path []cfs.Ino
@@ -174,7 +175,7 @@ func (s *inodeScan) contains(dir cfs.Ino) bool {
 		path = append(path, dir)
 		s.inside[dir] = false // Directories outside the snapshot can appear to form a cycle.
 		n, ok := s.t.inode(dir)
-		if inside = dir == s.root; inside || !ok || n.Gen > s.newest {
+		if inside = dir == s.root; inside || !ok || n.Gen > s.newest || s.snap != nil && s.snap.LeavesOut(&n.Attr) {
 			break
 		}
 		dir = n.Parent

@@ -76,7 +76,7 @@ func (s *Scope) resolvePast(i cfs.Ino) (*schema.Inode, cfs.GrantMode) {
 	if !ok {
 		return nil, cfs.GrantNone
 	}
-	then := inspect(&snapshotReader{s.vw.Base(), snap.ID})
+	then := inspect(&snapshotReader{live: s.vw.Base(), id: snap.ID})
 	defer func() { s.vw.Fail(then.Err()) }()
 	n, ok := then.inode(i.Live())
 	switch {

@@ -17,6 +17,8 @@ const (
 type snapshotReader struct {
 	live Reader
 	id   uint64
+	// leftOut is a directory whose entries the reader hides, or 0.
+	leftOut cfs.Ino
 }
 
 // savedRow is the image of a row that a snapshot reads.
@@ -38,15 +40,24 @@ func (r *snapshotReader) Get(key []byte) (val []byte, ok bool, err error) {
 	case len(saved[0].Values) > 0:
 		val, ok = saved[0].Values[len(saved[0].Values)-1], true
 	}
-	if !ok || r.addedLater(key, val) {
+	if !ok || r.addedLater(key, val) || r.hides(key) {
 		return nil, false, err
 	}
 	return val, true, nil
 }
 
+func isEntryKey(key []byte) bool {
+	return key[0] == schema.PrefixDirent || key[0] == schema.PrefixCookie
+}
+
+// hides reports whether a key is that of an entry in the directory that is left out.
+func (r *snapshotReader) hides(key []byte) bool {
+	return r.leftOut != 0 && isEntryKey(key) && len(key) >= 9 && schema.InoAt(key, 1) == r.leftOut
+}
+
 // addedLater reports whether a row is a directory entry that is newer than the snapshot.
 func (r *snapshotReader) addedLater(key, val []byte) bool {
-	if key[0] != schema.PrefixDirent && key[0] != schema.PrefixCookie {
+	if !isEntryKey(key) {
 		return false
 	}
 	d, _ := schema.DecodeDirent(val) // The caller finds a corrupt one.
@@ -81,6 +92,9 @@ func (r *snapshotReader) images(lo, hi, first []byte, limit int) (saved []savedR
 func (r *snapshotReader) Scan(lo, hi []byte, fn func(k, v []byte) (bool, error)) error {
 	if !schema.Preserved(lo[0]) {
 		return r.live.Scan(lo, hi, fn)
+	}
+	if r.hides(lo) {
+		return nil
 	}
 	emit := func(k, v []byte) (bool, error) {
 		if r.addedLater(k, v) || bytes.Compare(k, lo) < 0 { // The latter is a piece of an extent.
@@ -147,7 +161,7 @@ func (s *savedRow) each(fn func(k, v []byte) (bool, error)) (bool, error) {
 
 // at returns a querier for a snapshot. The caller passes its error on to qr.
 func (qr *querier) at(s *schema.Snapshot) *querier {
-	return newQuerier(&snapshotReader{qr.Base(), s.ID}, qr.cred)
+	return newQuerier(&snapshotReader{live: qr.Base(), id: s.ID}, qr.cred)
 }
 
 // subject returns the inode that a query of the namespace reads.
@@ -168,10 +182,13 @@ func (qr *querier) readSnapshot(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 	if !ok {
 		return cfs.Stale
 	}
-	then := qr.at(s)
+	reader := &snapshotReader{live: qr.Base(), id: s.ID}
+	then := newQuerier(reader, qr.cred)
 	defer func() { qr.Fail(then.Err()) }()
 	if n, ok := then.inode(i.Live()); !ok || n.Gen > s.ID {
 		return cfs.Stale
+	} else if s.LeavesOut(&n.Attr) {
+		reader.leftOut = n.Ino
 	}
 	live := *q
 	live.Ino, live.Dir, live.Open = q.Ino.Live(), q.Dir.Live(), false

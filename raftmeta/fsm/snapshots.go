@@ -35,10 +35,10 @@ func (vw *view) eachSnapshot(from, to uint64, fn func(*schema.Snapshot) bool) {
 		func(_ []byte, s *schema.Snapshot) bool { return fn(s) })
 }
 
-// newestBetween returns the newest snapshot in [from, to) whose volume matches, or 0.
-func (vw *view) newestBetween(from, to uint64, matches func(cfs.VolumeID) bool) (found uint64) {
+// newestBetween returns the newest snapshot in [from, to) that matches, or 0.
+func (vw *view) newestBetween(from, to uint64, matches func(*schema.Snapshot) bool) (found uint64) {
 	vw.eachSnapshot(from, to, func(s *schema.Snapshot) bool {
-		if matches(s.Volume) {
+		if matches(s) {
 			found = s.ID
 		}
 		return found == 0
@@ -52,7 +52,7 @@ func (t *tx) createSnapshot(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return k
 	}
 	_, exists := t.Get(schema.SnapshotNameKey(op.Ino, op.Name))
-	ofReplication := t.features().sharing && strings.Contains(op.NewName, "/")
+	ofReplication := t.features().sharing && cfs.IsReplicationSchedule(op.NewName)
 	_, shadowed := t.Get(schema.DirentKey(op.Ino, cfs.SnapshotsDirName))
 	switch {
 	case !cfs.ValidName(op.Name) || len(op.NewName) > cfs.MaxScheduleName || t.features().snapshot == t.Index:
@@ -77,6 +77,9 @@ func (t *tx) createSnapshot(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	t.putVolume(&v)
 	t.AddCounter(schema.Snapshots, 1)
 	t.SetCounter(schema.NewestSnapshot, s.ID)
+	if s.IsFull() && t.features().scratch {
+		t.SetCounter(schema.NewestFull, s.ID)
+	}
 	t.forgetFeatures()
 	res.Attr.Ino = s.Root()
 	return cfs.KindOK
@@ -108,10 +111,13 @@ func (t *tx) deleteSnapshot(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	t.del(schema.SlotKey(s.Slot))
 	t.set(schema.SubKey(schema.PrefixSnapshot, schema.SnapshotDeleted, s.ID), []byte{schema.RecordVersion})
 	v := t.volume(s.Volume)
-	v.Snapshots, v.Newest = v.Snapshots-1, t.newestBetween(0, schema.Forever, func(id cfs.VolumeID) bool { return id == s.Volume })
+	v.Snapshots, v.Newest = v.Snapshots-1, t.newestBetween(0, schema.Forever, func(other *schema.Snapshot) bool { return other.Volume == s.Volume })
 	t.putVolume(&v)
 	t.AddCounter(schema.Snapshots, ^uint64(0))
-	t.SetCounter(schema.NewestSnapshot, t.newestBetween(0, schema.Forever, func(cfs.VolumeID) bool { return true }))
+	t.SetCounter(schema.NewestSnapshot, t.newestBetween(0, schema.Forever, func(*schema.Snapshot) bool { return true }))
+	if t.Counter(schema.NewestFull) == s.ID {
+		t.SetCounter(schema.NewestFull, t.newestBetween(0, schema.Forever, (*schema.Snapshot).IsFull))
+	}
 	t.forgetFeatures()
 	dir.HasSnapshots = t.AnyKey(schema.SnapshotNameKey(s.Dir, ""))
 	t.touch(dir)

@@ -27,15 +27,18 @@ type moment struct {
 	dir, root cfs.Ino
 	name      string
 	state     *memKV
+	full      bool
 }
 
 // take reports whether it took a snapshot of dir.
-func (m *moments) take(dir cfs.Ino) bool {
+func (m *moments) take(dir cfs.Ino) bool { return m.takeFor(dir, "") }
+
+func (m *moments) takeFor(dir cfs.Ino, schedule string) bool {
 	m.serial++
 	name := fmt.Sprint("s", m.serial)
-	r := m.apply(&cfs.Command{Ops: []cfs.Op{{Kind: cfs.OpCreateSnapshot, Ino: dir, Name: name}}})
+	r := m.apply(&cfs.Command{Ops: []cfs.Op{{Kind: cfs.OpCreateSnapshot, Ino: dir, Name: name, NewName: schedule}}})
 	if r.Kind == cfs.KindOK {
-		m.taken = append(m.taken, moment{r.Index, dir, r.Results[0].Attr.Ino, name, m.kv.clone()})
+		m.taken = append(m.taken, moment{r.Index, dir, r.Results[0].Attr.Ino, name, m.kv.clone(), schedule != ""})
 	} else if r.Kind != cfs.Busy {
 		m.t.Fatalf("index %d: snapshot of %d: %v", m.index, dir, r.Kind)
 	}
@@ -65,7 +68,9 @@ func (m *moments) verify(s moment) {
 	if root := m.read(&cfs.Query{Kind: cfs.QueryLookup, Dir: dir, Name: s.name}).Attr.Ino; root != s.root {
 		m.t.Fatalf("index %d: snapshot %s resolves to %x, want %x", m.index, s.name, root, s.root)
 	}
-	then, now := m.walk(&harness{t: m.t, kv: s.state}, s.dir), m.walk(m.harness, s.root)
+	then, now := &tree{moments: m, h: &harness{t: m.t, kv: s.state}}, m.walk(m.harness, s.root)
+	then.leavesOut = func(a *cfs.Attr) bool { return a.Scratch && a.Ino != s.dir && !s.full }
+	then.inode(s.dir)
 	if a, b := then.text.String(), now.text.String(); a != b {
 		m.t.Fatalf("index %d: snapshot %d of directory %d has changed:\n%s", m.index, s.id, s.dir, diff(a, b))
 	}
@@ -97,6 +102,8 @@ type tree struct {
 	h     *harness
 	text  strings.Builder
 	links []string
+	// leavesOut, if set, selects the directories to print as a snapshot that leaves them out would.
+	leavesOut func(*cfs.Attr) bool
 }
 
 func (m *moments) walk(h *harness, root cfs.Ino) *tree {
@@ -116,6 +123,10 @@ func (w *tree) ask(q cfs.Query) *cfs.Answer {
 func (w *tree) inode(i cfs.Ino) {
 	a := w.ask(cfs.Query{Kind: cfs.QueryGetAttr, Ino: i}).Attr
 	a.Ino, a.Gen, a.Owner, a.HasSnapshots = a.Ino.Live(), 0, 0, false
+	skip := w.leavesOut != nil && w.leavesOut(&a)
+	if skip {
+		a.LeftOut, a.Nlink = true, 2
+	}
 	fmt.Fprintf(&w.text, "%+v\n", a)
 	for _, name := range w.ask(cfs.Query{Kind: cfs.QueryListXattr, Ino: i}).Names {
 		fmt.Fprintf(&w.text, "%d %s=%q\n", a.Ino, name, w.ask(cfs.Query{Kind: cfs.QueryGetXattr, Ino: i, Name: name}).Value)
@@ -126,6 +137,9 @@ func (w *tree) inode(i cfs.Ino) {
 	case cfs.ModeRegular:
 		w.data(i)
 	case cfs.ModeDir:
+		if skip {
+			return
+		}
 		w.entries(i, true)
 		for _, e := range w.entries(i, false) {
 			if found := w.ask(cfs.Query{Kind: cfs.QueryLookup, Dir: i, Name: e.Name}).Attr; found != *e.Attr {

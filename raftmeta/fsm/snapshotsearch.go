@@ -21,8 +21,11 @@ type snapshotSearch struct {
 	byVolume map[cfs.VolumeID][]uint64 // ascending IDs; nil until it is built
 }
 
-// newest returns the newest snapshot in a cover, or 0. volumes is the cover's volume and those
-// above it, or nil for all.
+// fullSnapshots stands for the full snapshots in a list of volumes.
+const fullSnapshots = schema.AnyVolume
+
+// newest returns the newest snapshot in a cover, or 0. volumes are those whose snapshots are in the
+// cover, or nil for all.
 func (s *snapshotSearch) newest(vw *view, c schema.Cover, volumes []cfs.VolumeID) uint64 {
 	if s.cover != c {
 		s.cover, s.found = c, s.search(vw, c.Born, c.Died, volumes)
@@ -35,8 +38,8 @@ func (s *snapshotSearch) search(vw *view, from, to uint64, volumes []cfs.VolumeI
 		s.buildIndex(vw)
 	}
 	if s.byVolume == nil || volumes == nil {
-		return vw.newestBetween(from, to, func(v cfs.VolumeID) bool {
-			matches := volumes == nil || slices.Contains(volumes, v)
+		return vw.newestBetween(from, to, func(snap *schema.Snapshot) bool {
+			matches := volumes == nil || slices.Contains(volumes, snap.Volume) || snap.IsFull() && slices.Contains(volumes, fullSnapshots)
 			if !matches {
 				s.skipped++
 			}
@@ -61,5 +64,8 @@ func (s *snapshotSearch) buildIndex(vw *view) {
 	})
 	for _, snap := range slices.Backward(newestFirst) {
 		s.byVolume[snap.Volume] = append(s.byVolume[snap.Volume], snap.ID)
+		if snap.IsFull() {
+			s.byVolume[fullSnapshots] = append(s.byVolume[fullSnapshots], snap.ID)
+		}
 	}
 }

@@ -25,6 +25,9 @@ func TestVolumeModel(t *testing.T) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			h, s := newVolumesHarness(t)
 			v := &volumeRun{moments: &moments{harness: h, rng: rand.New(rand.NewPCG(seed, 1)), origins: map[cfs.StripeID]cfs.Extent{}}, sess: s}
+			if v.scratch = seed%2 == 0; v.scratch {
+				h.do(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelScratch})
+			}
 			for range *flagSteps {
 				v.step()
 			}
@@ -37,6 +40,7 @@ type volumeRun struct {
 	*moments
 	sess    cfs.SessionID
 	backups []uint64
+	scratch bool // the level allows scratch volumes
 }
 
 // ballast is the name of a directory that is large enough to keep a relabelling busy.
@@ -77,6 +81,11 @@ func (v *volumeRun) step() {
 		v.changeFile()
 	case n < 79:
 		v.changeVolumes()
+	case n < 80 && v.scratch:
+		v.takeFor(cfs.RootIno, "sync/test")
+	case n < 82 && v.scratch:
+		dir := v.pick(func(n *schema.Inode) bool { return n.IsDir() && n.Nlink == 2 })
+		v.attempt(0, cfs.Op{Kind: cfs.OpSetVolume, Ino: dir.Ino, Exclusive: !dir.IsVolumeRoot, Flags: cfs.VolumeScratch})
 	case n < 85:
 		v.take(v.dir())
 	case n < 88 && len(v.taken) > 0 || len(v.taken) > 8:

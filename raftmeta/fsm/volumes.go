@@ -111,6 +111,11 @@ func (t *tx) setVolume(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return k
 	}
 	v := t.volume(n.Volume)
+	if op.Flags&cfs.VolumeScratch != 0 && t.features().scratch {
+		if k := t.makeScratch(n, &v); k != cfs.KindOK {
+			return k
+		}
+	}
 	t.setQuota(&v, op.Quota)
 	t.putVolume(&v)
 	t.ChangeMap()
@@ -187,6 +192,7 @@ func (t *tx) dissolveVolume(n *schema.Inode) cfs.Kind {
 	case t.Counter(schema.Relabelling) != 0:
 		return cfs.Busy
 	}
+	v.ScratchSince, n.Scratch = 0, false
 	t.retireVolume(&v, cfs.VolumeRemoving)
 	n.IsVolumeRoot, n.Volume = false, v.Parent
 	t.versions.changedXattr(n, repl.VolumeXattr)
@@ -225,6 +231,7 @@ func (qr *querier) listVolumes(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 		default:
 			a.Volumes = append(a.Volumes, cfs.Volume{
 				ID: v.ID, Parent: v.Parent, Root: v.Root, State: v.State, Quota: v.Quota, Bytes: v.Bytes, Inodes: v.Inodes, Snapshots: v.Snapshots,
+				ScratchSince: v.ScratchSince,
 			})
 		}
 		return !a.More && qr.Err() == nil

@@ -82,6 +82,8 @@ func TestVolumesAndSnapshots(t *testing.T) {
 		run  func(*volumeTest)
 	}{
 		{"space", (*volumeTest).deletionFreesSpace}, // First, because it counts all stripes.
+		{"scratch", (*volumeTest).scratch},
+		{"import", (*volumeTest).importSnapshotsDir},
 		{"read", (*volumeTest).readSnapshot},
 		{"readonly", (*volumeTest).snapshotIsReadOnly},
 		{"restore", (*volumeTest).restore},

@@ -7,6 +7,8 @@
 // A copy keeps owners, modes, times, extended attributes, ACLs, holes and the hard links within the
 // tree. It acts as root and never follows a symbolic link.
 //
+// A copy never changes a scratch volume that its source lacks, except if that is its destination.
+//
 // The planner compares the two trees and collects a plan of bounded size. The writer applies each
 // plan with commands of many operations. It first stages a group of new inodes, regular files
 // without a name and others under a temporary one. It then fills them and publishes each under its

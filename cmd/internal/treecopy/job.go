@@ -40,6 +40,8 @@ type Job struct {
 	NoLinks bool
 	// Omit is a directory of the source that is not copied, or 0.
 	Omit cfs.Ino
+	// LeftOut holds paths in the copy at which a live source has left out a scratch volume.
+	LeftOut map[string]bool
 	// Visit, if set, is called on the caller's goroutine for each directory of the copy.
 	Visit func(Directory)
 	// DryRun changes nothing.
@@ -59,7 +61,8 @@ type Directory struct {
 	Restored bool    // it is new, or Overwrite applies to it
 	// WasVolume is set if its source is in another volume than the source's parent. It is never set
 	// for Job.Root.
-	WasVolume bool
+	WasVolume  bool
+	WasScratch bool // that volume is a scratch volume
 }
 
 // Action is what a job does with a name.
@@ -86,6 +89,8 @@ type Result struct {
 	Deleted       uint64   `json:"deleted"`
 	Kept          uint64   `json:"kept"`       // they differ from the source, and were left alone
 	KeptPaths     []string `json:"kept_paths"` // the first few of those
+	// LeftOut lists the scratch volumes whose files the source lacks, and which the job has not touched.
+	LeftOut []string `json:"left_out"`
 }
 
 func (r *Result) count(action Action, e *entry) {

@@ -39,6 +39,7 @@ type entry struct {
 	displaced *inode
 	standIn   bool // src only provides the attributes of a missing parent
 	wasVolume bool // see Directory
+	stays     bool // old cannot be removed, because it is or contains a scratch volume
 	// ino is the inode that has the name in the end. It is 0 until the writer has published a new one.
 	ino cfs.Ino
 }

@@ -14,6 +14,9 @@ type planner struct {
 	plan   plan
 	result Result
 
+	chosen         *entry // the top of the copy, if the caller has named that destination
+	removesScratch bool   // set for Remove
+
 	// These grow with the number of hard links in the trees.
 	copies   map[linkGroup]*entry
 	sources  map[cfs.Ino]cfs.Ino // of the unchanged live files that have several names
@@ -39,7 +42,7 @@ func (p *planner) visit(e *entry) {
 	if p.Visit == nil || e.standIn {
 		return
 	}
-	d := Directory{Path: e.path, Source: e.src.Ino.Live(), Restored: e.old == nil || p.overwrites(e), WasVolume: e.wasVolume}
+	d := Directory{Path: e.path, Source: e.src.Ino.Live(), Restored: e.old == nil || p.overwrites(e), WasVolume: e.wasVolume, WasScratch: e.src.Scratch}
 	if e.old != nil {
 		d.Existing = e.old.Ino
 	}
@@ -52,7 +55,10 @@ func run(ctx context.Context, s *session, job Job) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	p.result = Result{Path: top.path, DryRun: job.DryRun, KeptPaths: []string{}}
+	p.result = Result{Path: top.path, DryRun: job.DryRun, KeptPaths: []string{}, LeftOut: []string{}}
+	if job.To != "" {
+		p.chosen = top
+	}
 	if err := p.createParents(ctx, top); err != nil {
 		return Result{}, err
 	}
@@ -122,6 +128,9 @@ func (p *planner) restoreAll(ctx context.Context, entries []*entry) error {
 }
 
 func (p *planner) restore(ctx context.Context, e *entry) error {
+	if e.src.LeftOut || p.spares(e) {
+		return p.restoreScratch(ctx, e)
+	}
 	switch {
 	case e.old == nil && e.name() == cfs.SnapshotsDirName && e.parent.old != nil && e.parent.old.HasSnapshots:
 		return p.record(ctx, Keep, e)
@@ -136,6 +145,8 @@ func (p *planner) restore(ctx context.Context, e *entry) error {
 		old := e.parent.child(e.name(), nil, e.old)
 		if err := p.empty(ctx, old); err != nil {
 			return err
+		} else if old.stays {
+			return p.record(ctx, Keep, e)
 		}
 		if err := p.record(ctx, Delete, old); err != nil {
 			return err
@@ -213,7 +224,7 @@ func (p *planner) restoreDir(ctx context.Context, e *entry) error {
 			}
 			if src.Ino != p.Omit {
 				child := e.child(src.name, src, live[src.name])
-				child.wasVolume = src.Volume != e.src.Volume
+				child.wasVolume, src.LeftOut = src.Volume != e.src.Volume, src.LeftOut || src.IsDir() && p.LeftOut[child.path]
 				children = append(children, child)
 			}
 		}
@@ -262,15 +273,20 @@ func (p *planner) removeExtra(ctx context.Context, e *entry) error {
 
 // remove removes an entry that has no source, and everything below it.
 func (p *planner) remove(ctx context.Context, e *entry) error {
-	if err := p.empty(ctx, e); err != nil {
+	if err := p.empty(ctx, e); err != nil || e.stays {
+		e.parent.stays = true
 		return err
 	}
 	p.plan.removals = append(p.plan.removals, e)
 	return p.record(ctx, Delete, e)
 }
 
-// empty removes everything below an entry that has no source.
+// empty removes everything below an entry that has no source, except for scratch volumes.
 func (p *planner) empty(ctx context.Context, e *entry) error {
+	if e.stays = p.spares(e); e.stays {
+		p.result.LeftOut = append(p.result.LeftOut, e.path)
+		return nil
+	}
 	if e.old.HasSnapshots {
 		return cfs.Errorf("", cfs.NotEmpty, "cannot delete %q, which has snapshots: move it out of the tree first", e.path)
 	}
@@ -285,6 +301,7 @@ func (p *planner) removeTree(ctx context.Context, path string) error {
 	if err != nil || top.old == nil {
 		return err
 	}
+	p.removesScratch = true
 	if err := p.remove(ctx, top); err != nil {
 		return err
 	}

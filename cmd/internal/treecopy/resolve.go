@@ -17,6 +17,9 @@ func resolve(ctx context.Context, s *session, job Job) (*entry, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := s.checkNotLeftOut(ctx, root, job.Sub); err != nil {
+		return nil, err
+	}
 	src, err := s.find(ctx, root, job.Sub)
 	srcDir, dirErr := s.find(ctx, root, path.Dir(job.Sub))
 	if err = cmp.Or(err, dirErr); err != nil {

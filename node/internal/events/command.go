@@ -146,6 +146,9 @@ func describeVolumeOp(op *cfs.Op) string {
 		if op.Exclusive {
 			text = "volume create"
 		}
+		if op.Flags&cfs.VolumeScratch != 0 {
+			text += ", scratch"
+		}
 		if op.Quota.Bytes > 0 {
 			text += ", quota " + units.Format(op.Quota.Bytes)
 		}

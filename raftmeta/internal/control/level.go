@@ -53,6 +53,9 @@ func CheckLevel(c *cfs.Command, level cfs.Level) error {
 		if op.Attr.ContentGen != 0 || op.Kind == cfs.OpLock && op.Flags != 0 {
 			need = max(need, cfs.LevelDelegations)
 		}
+		if op.Kind == cfs.OpSetVolume && op.Flags != 0 || op.Attr.Scratch || op.Attr.LeftOut {
+			need = max(need, cfs.LevelScratch)
+		}
 		if need > level {
 			return cfs.Errorf(op.Kind.String(), cfs.Unsupported,
 				`needs feature level %d, but the cluster is at level %d: upgrade every server, then run "cfs admin upgrade finish"`, need, level)

@@ -69,7 +69,7 @@ func (s *Service) changeVolumes(ctx context.Context, req *cfs.Op) (reply *cfs.Re
 	op := cfs.Op{Kind: req.Kind, Ino: req.Ino}
 	switch op.Kind {
 	case cfs.OpSetVolume:
-		op.Quota, op.Exclusive = req.Quota, req.Exclusive
+		op.Quota, op.Exclusive, op.Flags = req.Quota, req.Exclusive, req.Flags&cfs.VolumeScratch
 		if op.Ino == 0 && op.Exclusive {
 			if op.Ino, err = s.ensureDir(ctx, req.Dir, req.Name); err != nil {
 				return nil, err
@@ -126,6 +126,10 @@ func ExplainRejection(op cfs.OpKind, k cfs.Kind) error {
 	switch (rejection{op, k}) {
 	case rejection{cfs.OpSetVolume, cfs.NotFound}:
 		return cfs.Errorf("", k, `not a volume: make it one with "cfs admin volume create"`)
+	case rejection{cfs.OpSetVolume, cfs.NotEmpty}:
+		return cfs.Errorf("", k, "only an empty directory can become a scratch volume: create a new one, and move the files there")
+	case rejection{cfs.OpSetVolume, cfs.Invalid}:
+		return cfs.Errorf("", k, "the root directory cannot be a scratch volume")
 	case rejection{cfs.OpSetVolume, cfs.NoSpace}:
 		return cfs.Errorf("", cfs.TooBig, "the cluster has its limit of %d volumes: remove one first", cfs.MaxVolumes)
 	case rejection{cfs.OpSetVolume, cfs.Loop}:

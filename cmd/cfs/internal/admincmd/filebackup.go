@@ -130,6 +130,7 @@ func (f *fileBackupFlags) create() *cobra.Command {
 		if b.SkippedFiles > 0 {
 			text += fmt.Sprintf(" Skipped %s.", units.Count(b.SkippedFiles, "file"))
 		}
+		text += describeLeftOut(b.LeftOut)
 		if b.NewRepository {
 			text += " The repository is new: keep its password outside the cluster."
 		}

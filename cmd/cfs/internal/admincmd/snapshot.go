@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"path"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -21,7 +23,13 @@ func (f *adminFlags) snapshotCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return r.PrintLine(s, fmt.Sprintf("Created snapshot %q.", path.Join(s.Path, cfs.SnapshotsDirName, s.Name)))
+		created := fmt.Sprintf("Created snapshot %q.", path.Join(s.Path, cfs.SnapshotsDirName, s.Name))
+		scratch, err := r.ScratchVolumes(r.ctx)
+		if err != nil {
+			return fmt.Errorf("created the snapshot, but cannot list the scratch volumes: %w", err)
+		}
+		listed := ListedSnapshot{*s, scratch.LeftOutOf(s)}
+		return r.PrintLine(listed, created+describeLeftOut(listed.LeftOut))
 	})
 	remove := f.pathCommand("delete PATH NAME", "delete a snapshot; its space is freed in the background", 2, func(r *adminRun, dir string) error {
 		s, err := r.DeleteSnapshot(r.ctx, dir, r.args[1])
@@ -35,13 +43,48 @@ func (f *adminFlags) snapshotCommand() *cobra.Command {
 	return cmd
 }
 
+// ListedSnapshot is a result of "cfs admin snapshot create" and "list".
+type ListedSnapshot struct {
+	admin.Snapshot
+	LeftOut []string `json:"left_out"` // scratch volumes
+}
+
+// describeLeftOut returns a sentence about scratch volumes with a space before it, or "".
+func describeLeftOut(paths []string) string {
+	if len(paths) == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" It leaves out %s: %s.", units.Count(len(paths), "scratch volume"), firstPaths(paths))
+}
+
+// firstPaths quotes the first few paths, and counts the others.
+func firstPaths(paths []string) string {
+	const shown = 3
+	var quoted []string
+	for _, name := range paths[:min(len(paths), shown)] {
+		quoted = append(quoted, strconv.Quote(name))
+	}
+	if len(paths) > shown {
+		quoted = append(quoted, fmt.Sprintf("and %d more", len(paths)-shown))
+	}
+	return strings.Join(quoted, ", ")
+}
+
 func listSnapshots(r *adminRun, dir string) error {
 	snapshots, err := r.Snapshots(r.ctx, dir)
 	if err != nil {
 		return err
 	}
-	return cli.PrintTable(r.Output, "snapshots", snapshots, []string{"PATH", "NAME", "ID", "CREATED", "HELD", "SCHEDULE"}, func(s admin.Snapshot) []any {
-		return []any{s.Path, s.Name, s.ID, s.Created.Format(time.RFC3339), units.Format(s.HeldBytes), cmp.Or(s.Schedule, "-")}
+	scratch, err := r.ScratchVolumes(r.ctx)
+	if err != nil {
+		return err
+	}
+	listed := make([]ListedSnapshot, len(snapshots))
+	for i := range snapshots {
+		listed[i] = ListedSnapshot{snapshots[i], scratch.LeftOutOf(&snapshots[i])}
+	}
+	return cli.PrintTable(r.Output, "snapshots", listed, []string{"PATH", "NAME", "ID", "CREATED", "HELD", "SCHEDULE", "LEFT OUT"}, func(s ListedSnapshot) []any {
+		return []any{s.Path, s.Name, s.ID, s.Created.Format(time.RFC3339), units.Format(s.HeldBytes), cmp.Or(s.Schedule, "-"), cmp.Or(firstPaths(s.LeftOut), "-")}
 	})
 }
 

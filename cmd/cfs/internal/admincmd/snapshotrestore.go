@@ -105,6 +105,9 @@ func (r *adminRun) restoreSnapshot(job treecopy.Job, flags settingsFlags) error 
 			Progress: func(text string) { r.Progress.Show("%s", text) },
 		})
 	}
+	for _, name := range result.LeftOut {
+		report.NotRestored = append(report.NotRestored, treecopy.LeftOutLine(name))
+	}
 	restored := "Restored"
 	if job.DryRun {
 		restored = "Dry run: would restore"

@@ -103,10 +103,15 @@ func (l *limit) or(fallback uint64) uint64 {
 
 // volumeCommand returns "cfs admin volume".
 func (f *adminFlags) volumeCommand() *cobra.Command {
-	bytes, inodes, noWait := limit{isBytes: true}, limit{}, false
+	bytes, inodes, noWait, scratch := limit{isBytes: true}, limit{}, false, false
 	create := f.pathCommand("create PATH", "make a directory a volume; a missing directory is created", 1, func(r *adminRun, dir string) error {
-		return r.printVolume(r.CreateVolume(r.ctx, dir, cfs.Quota{Bytes: bytes.value, Inodes: inodes.value}, r.withProgress(admin.Options{Wait: !noWait})))
+		quota := cfs.Quota{Bytes: bytes.value, Inodes: inodes.value}
+		if scratch {
+			return r.printVolume(r.CreateScratchVolume(r.ctx, dir, quota))
+		}
+		return r.printVolume(r.CreateVolume(r.ctx, dir, quota, r.withProgress(admin.Options{Wait: !noWait})))
 	})
+	create.Flags().BoolVar(&scratch, "scratch", false, "leave it out of the snapshots and file backups of the directories above it; it must be empty")
 	set := f.pathCommand("set PATH", "change a volume's quota", 1, func(r *adminRun, dir string) error {
 		if !bytes.set && !inodes.set {
 			return cli.Usage("volume set", "give --quota-bytes, --quota-inodes or both")
@@ -140,9 +145,13 @@ func listVolumes(r *adminRun, dir string) error {
 	if err != nil {
 		return err
 	}
-	titles := []string{"PATH", "STATE", "USED", "QUOTA", "INODES", "INODE QUOTA", "SNAPSHOTS", "ID"}
+	titles := []string{"PATH", "STATE", "USED", "QUOTA", "INODES", "INODE QUOTA", "SNAPSHOTS", "ID", "SCRATCH"}
 	return cli.PrintTable(r.Output, "volumes", volumes, titles, func(v admin.Volume) []any {
-		return slices.Concat([]any{v.Path, v.State}, cli.QuotaCells(v.UsedBytes, v.QuotaBytes, v.UsedInodes, v.QuotaInodes), []any{v.Snapshots, v.ID})
+		scratch := "-"
+		if v.Scratch {
+			scratch = "yes"
+		}
+		return slices.Concat([]any{v.Path, v.State}, cli.QuotaCells(v.UsedBytes, v.QuotaBytes, v.UsedInodes, v.QuotaInodes), []any{v.Snapshots, v.ID, scratch})
 	})
 }
 
@@ -160,5 +169,9 @@ func (r *adminRun) printVolume(v *admin.Volume, err error) error {
 	if v.QuotaInodes != 0 {
 		inodes = fmt.Sprintf("%d of %s", v.UsedInodes, units.Count(v.QuotaInodes, "inode"))
 	}
-	return r.PrintLine(v, fmt.Sprintf("Volume %q is %s, and uses %s and %s.", v.Path, v.State, bytes, inodes))
+	kind := "Volume"
+	if v.Scratch {
+		kind = "Scratch volume"
+	}
+	return r.PrintLine(v, fmt.Sprintf("%s %q is %s, and uses %s and %s.", kind, v.Path, v.State, bytes, inodes))
 }

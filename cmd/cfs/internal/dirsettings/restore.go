@@ -123,6 +123,17 @@ func (r *restorer) add(rel Escaped, what string, change func() error) bool {
 
 // setVolume makes a directory a volume if it is none, and sets its quota.
 func (r *restorer) setVolume(ctx context.Context, v volume) error {
+	if _, exists := r.volumes[v.Path]; v.Scratch && !exists {
+		switch _, err := r.admin.CreateScratchVolume(ctx, Resolve(r.Dir, v.Path), v.quota()); {
+		case err == nil:
+			r.volumes[v.Path] = v.quota()
+			return nil
+		case errors.Is(err, cfs.NotEmpty), errors.Is(err, cfs.Unsupported):
+			r.omit(fmt.Sprintf("--scratch of volume %q", Resolve(r.Dir, v.Path)), "it has files, or the cluster's feature level is too low")
+		default:
+			return err
+		}
+	}
 	_, err := r.admin.CreateVolume(ctx, Resolve(r.Dir, v.Path), v.quota(), r.wait)
 	if errors.Is(err, cfs.Exists) {
 		_, err = r.admin.SetQuota(ctx, Resolve(r.Dir, v.Path), v.quota())
@@ -138,6 +149,9 @@ func (r *restorer) volume(ctx context.Context, v volume) {
 	have, exists := r.volumes[v.Path]
 	if exists {
 		what = "quota of " + what
+	}
+	if v.Scratch && r.Dirs[v.Path] != Absent && slices.ContainsFunc(r.have.Volumes, func(live volume) bool { return live.Path == v.Path && !live.Scratch }) {
+		r.omit(fmt.Sprintf("--scratch of volume %q", Resolve(r.Dir, v.Path)), whyDiffers)
 	}
 	switch {
 	case r.Dirs[v.Path] == Absent:

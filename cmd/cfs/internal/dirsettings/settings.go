@@ -28,6 +28,7 @@ type volume struct {
 	Path        Escaped `json:"path"`
 	QuotaBytes  uint64  `json:"quota_bytes"`
 	QuotaInodes uint64  `json:"quota_inodes"`
+	Scratch     bool    `json:"scratch,omitempty"`
 }
 
 type schedule struct {
@@ -47,7 +48,7 @@ func Read(ctx context.Context, a *admin.Client, dir string) (*Settings, error) {
 	for _, v := range volumes {
 		implicit := v.ID == 0 && v.QuotaBytes == 0 && v.QuotaInodes == 0
 		if rel, ok := Relative(dir, v.Path); ok && !implicit && v.State != cfs.VolumeRemoving.String() {
-			s.Volumes = append(s.Volumes, volume{rel, v.QuotaBytes, v.QuotaInodes})
+			s.Volumes = append(s.Volumes, volume{rel, v.QuotaBytes, v.QuotaInodes, v.Scratch})
 		}
 	}
 	schedules, err := a.Schedules(ctx, "")

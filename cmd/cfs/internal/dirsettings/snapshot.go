@@ -19,7 +19,7 @@ type SnapshotCopy struct {
 	// The paths of the copy are relative to "/".
 	copies map[Escaped]Escaped // by the path of the live source
 	states map[Escaped]State
-	former []Escaped // copies of volumes that no longer exist
+	former []volume // copies of volumes that no longer exist
 }
 
 // NewSnapshotCopy prepares for a copy out of a snapshot of dir.
@@ -56,7 +56,7 @@ func (c *SnapshotCopy) Visit(d treecopy.Directory) {
 	case isLive && d.Existing != d.Source:
 		c.copies[from] = to
 	case !isLive && d.WasVolume:
-		c.former = append(c.former, to)
+		c.former = append(c.former, volume{Path: to, Scratch: d.WasScratch})
 	default:
 		return
 	}
@@ -76,12 +76,12 @@ func (c *SnapshotCopy) Restore(ctx context.Context, a *admin.Client, to Target) 
 		s = live.moved(c.copies)
 	}
 	var unknown []string
-	for _, rel := range c.former {
-		dir := Resolve("/", rel)
+	for _, former := range c.former {
+		dir := Resolve("/", former.Path)
 		if v, err := a.Volume(ctx, dir); err == nil && v.Path == dir {
 			continue // It has been made a volume again.
 		}
-		s.Volumes = append(s.Volumes, volume{Path: rel})
+		s.Volumes = append(s.Volumes, former)
 		unknown = append(unknown, fmt.Sprintf("any quotas and grants of the former volume %q: a snapshot does not record them", dir))
 	}
 	to.Dir, to.Dirs = "/", c.states

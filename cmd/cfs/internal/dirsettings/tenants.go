@@ -36,7 +36,7 @@ func (s *Settings) saveTenants(ctx context.Context, a *admin.Client, dir string,
 		}
 		for _, o := range owners {
 			if o.Quota != (cfs.Quota{}) {
-				s.Owners = append(s.Owners, ownerQuota{volume{rel, o.Quota.Bytes, o.Quota.Inodes}, o.Kind, o.ID})
+				s.Owners = append(s.Owners, ownerQuota{volume{Path: rel, QuotaBytes: o.Quota.Bytes, QuotaInodes: o.Quota.Inodes}, o.Kind, o.ID})
 			}
 		}
 	}

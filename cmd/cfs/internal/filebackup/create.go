@@ -35,7 +35,8 @@ type CreateOptions struct {
 // Created is the result of Create.
 type Created struct {
 	Backup
-	NewRepository bool `json:"new_repository"`
+	NewRepository bool     `json:"new_repository"`
+	LeftOut       []string `json:"left_out"` // scratch volumes
 }
 
 // creation is one run of Create.
@@ -195,6 +196,10 @@ func (c *creation) takeInventory(ctx context.Context, root cfs.Ino) (*inventory,
 		c.job.Restic.Warn(f.describe(c.path))
 		c.outcome.Skipped.Add(dirsettings.Resolve(c.path, f.Path))
 	}
+	c.result.LeftOut = []string{}
+	for _, rel := range inv.scratch {
+		c.result.LeftOut = append(c.result.LeftOut, dirsettings.Resolve(c.path, rel))
+	}
 	return inv, nil
 }
 
@@ -207,8 +212,8 @@ func (c *creation) prepare(inv *inventory, settings []byte) (src restic.Source, 
 		err = errors.Join(err, os.WriteFile(filepath.Join(c.dir, name), content, 0o600))
 	}
 	add(settingsName, settings)
-	if len(c.exclusions)+len(inv.skipped) > 0 {
-		add(omittedName, newOmitted(c.opt.Exclude, inv.skipped).encode())
+	if len(c.exclusions)+len(inv.skipped)+len(inv.scratch) > 0 {
+		add(omittedName, newOmitted(c.opt.Exclude, inv.skipped, inv.scratch).encode())
 		src.Tags = append(src.Tags, fmt.Sprint(omittedPrefix, len(inv.skipped)))
 	}
 	var patterns restic.PatternFile

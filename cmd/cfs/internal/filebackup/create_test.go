@@ -103,7 +103,7 @@ func TestInventory(t *testing.T) {
 
 func TestOmittedFormat(t *testing.T) {
 	got, err := parseOmitted([]byte(`{"version": 1, "excluded": ["%2A.o"], "skipped": [{"path": "a/%FF", "reason": "holes", "ino": "5", "born_ns": 6}]}`))
-	if want := newOmitted([]string{"*.o"}, []skippedFile{{"a/\xff", reasonHoles, 5, 6}}); err != nil || !reflect.DeepEqual(got, want) {
+	if want := newOmitted([]string{"*.o"}, []skippedFile{{"a/\xff", reasonHoles, 5, 6}}, nil); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v; want %+v", got, err, want)
 	}
 	if _, err := parseOmitted([]byte(`{"version": 2}`)); err == nil {

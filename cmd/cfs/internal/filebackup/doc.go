@@ -9,9 +9,10 @@
 // where this process mounts the cluster. In this package, a snapshot is one of the cluster.
 //
 // Create first walks the snapshot and takes an inventory. A file is excluded if a pattern matches
-// it, and skipped if it exceeds a limit; a third entry, "omitted.json", lists the patterns and the
-// skipped files. restic saves the backup with the tag "incomplete". Create replaces that tag only
-// if restic's totals equal the inventory's, so a run that dies leaves no complete backup.
+// it, and skipped if it exceeds a limit; a third entry, "omitted.json", lists the patterns, the
+// skipped files and the scratch volumes. restic saves the backup with the tag "incomplete". Create
+// replaces that tag only if restic's totals equal the inventory's, so a run that dies leaves no
+// complete backup.
 //
 // Restore lets restic write only where nothing can be lost: into an empty destination, or into a
 // staging directory that package treecopy then copies by reference.

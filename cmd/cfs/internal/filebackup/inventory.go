@@ -38,7 +38,8 @@ type inventory struct {
 
 	totals  totals
 	skipped []skippedFile
-	staging []string // the names of the staging directories of restores
+	scratch []escaped // the volumes that the snapshot has left out
+	staging []string  // the names of the staging directories of restores
 }
 
 // take walks a tree.
@@ -73,9 +74,7 @@ func (inv *inventory) add(ctx context.Context, e cfs.Dirent, names []string, pat
 		return nil
 	case pathBytes > inv.maxPathBytes:
 		return inv.skip(skippedFile{Path: escaped(strings.Join(names, "/")), Reason: reasonLongPath, Ino: e.Ino.Live()})
-	case kind == cfs.ModeDir:
-		return inv.addDir(ctx, e.Ino, names, pathBytes+len("/"))
-	case kind != cfs.ModeRegular:
+	case kind != cfs.ModeDir && kind != cfs.ModeRegular:
 		return nil
 	}
 	a := e.Attr
@@ -85,6 +84,12 @@ func (inv *inventory) add(ctx context.Context, e cfs.Dirent, names []string, pat
 			return err
 		}
 		a = &attr
+	}
+	if a.LeftOut {
+		inv.scratch = append(inv.scratch, escaped(strings.Join(names, "/")))
+	}
+	if e.Mode&cfs.ModeType == cfs.ModeDir {
+		return inv.addDir(ctx, e.Ino, names, pathBytes+len("/"))
 	}
 	inv.totals.files, inv.totals.bytes = inv.totals.files+1, inv.totals.bytes+a.Size
 	holeBytes := a.Size - min(a.Size, a.Blocks*512)

@@ -25,7 +25,7 @@ const (
 	// The top level of a backup.
 	filesName    = "files"
 	settingsName = "settings.json"
-	omittedName  = "omitted.json" // only if the backup has exclusions or skipped files
+	omittedName  = "omitted.json" // only if the backup has left something out
 	// patternsName is restic's list of patterns. It is not a part of the backup.
 	patternsName = "patterns"
 

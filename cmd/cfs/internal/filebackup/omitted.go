@@ -25,6 +25,7 @@ type omitted struct {
 	Version  int           `json:"version"`
 	Excluded []escaped     `json:"excluded,omitempty"` // the patterns
 	Skipped  []skippedFile `json:"skipped,omitempty"`
+	Scratch  []escaped     `json:"scratch,omitempty"` // volumes, which the backup has as empty directories
 }
 
 // skippedFile is a name that a backup has left out without an exclusion.
@@ -48,8 +49,8 @@ func (f skippedFile) describe(dir string) string {
 	return fmt.Sprintf("skipped %q: %s", dirsettings.Resolve(dir, f.Path), why)
 }
 
-func newOmitted(patterns []string, skipped []skippedFile) omitted {
-	o := omitted{Version: omittedVersion, Skipped: skipped}
+func newOmitted(patterns []string, skipped []skippedFile, scratch []escaped) omitted {
+	o := omitted{Version: omittedVersion, Skipped: skipped, Scratch: scratch}
 	for _, text := range patterns {
 		o.Excluded = append(o.Excluded, escaped(text))
 	}

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/dirsettings"
@@ -49,14 +51,16 @@ type restoration struct {
 	settings *dirsettings.Settings // empty with NoSettings
 	dirs     map[escaped]dirsettings.State
 	omitted  []string // lines about the files that are not restored
-	result   Restored
+	// leftOut holds the scratch volumes that are not restored, by their paths at the destination.
+	leftOut map[string]bool
+	result  Restored
 }
 
 // Restore copies a backup to a directory whose parent exists. The name is "latest", or a prefix of
 // an ID. The settings come last, because a volume may be over its quota or share hard links with
 // another. If only they fail, Restore returns a result with the error.
 func (j *Job) Restore(ctx context.Context, name, dir string, opt RestoreOptions) (_ *Restored, err error) {
-	r := &restoration{job: j, opt: opt, result: Restored{Path: dir}}
+	r := &restoration{job: j, opt: opt, leftOut: map[string]bool{}, result: Restored{Path: dir}}
 	if err := r.choose(ctx, name); err != nil {
 		return nil, err
 	}
@@ -72,6 +76,9 @@ func (j *Job) Restore(ctx context.Context, name, dir string, opt RestoreOptions)
 		Dir: dir, Dirs: r.dirs, Schedules: opt.Schedules || dir == r.result.Backup.Path, Progress: j.Restic.Progress,
 	})
 	r.result.NotRestored = append(r.result.NotRestored, r.omitted...)
+	for _, name := range slices.Sorted(maps.Keys(r.leftOut)) {
+		r.result.NotRestored = append(r.result.NotRestored, treecopy.LeftOutLine(name))
+	}
 	return &r.result, err
 }
 
@@ -100,6 +107,12 @@ func (r *restoration) choose(ctx context.Context, name string) (err error) {
 	}
 	for _, pattern := range o.Excluded {
 		r.omitted = append(r.omitted, fmt.Sprintf("files that match %q: the backup excluded them", pattern))
+	}
+	parents := r.selection.parents(r.result.Path)
+	for _, rel := range o.Scratch {
+		if name := dirsettings.Resolve(r.result.Path, rel); r.selection.contains(rel) || parents[name] {
+			r.leftOut[name] = true
+		}
 	}
 	for _, f := range o.Skipped {
 		if r.selection.contains(f.Path) {
@@ -184,11 +197,11 @@ func (r *restoration) restoreStaged(ctx context.Context, dir string, seed cfs.In
 		r.omitted = append(r.omitted, fmt.Sprintf("%q: it is not in the backup", name))
 	}
 	if r.result.Missing = len(missing); r.selection != nil && len(missing) == len(r.selection.paths)+len(r.selection.outside) {
-		r.result.Copied = &treecopy.Result{Path: dir, KeptPaths: []string{}}
+		r.result.Copied = &treecopy.Result{Path: dir, KeptPaths: []string{}, LeftOut: []string{}}
 		return nil
 	}
 	copied, err := s.copy(ctx, "replacing", treecopy.Job{
-		Root: files, To: dir, Overwrite: r.opt.Overwrite, NoRead: r.opt.Overwrite, Parents: r.selection.parents(dir),
+		Root: files, To: dir, Overwrite: r.opt.Overwrite, NoRead: r.opt.Overwrite, Parents: r.selection.parents(dir), LeftOut: r.leftOut,
 		Visit: func(d treecopy.Directory) {
 			rel, _ := dirsettings.Relative(dir, d.Path)
 			if _, ok := r.dirs[rel]; ok && d.Restored {
@@ -200,6 +213,9 @@ func (r *restoration) restoreStaged(ctx context.Context, dir string, seed cfs.In
 	})
 	if err != nil {
 		return fmt.Errorf("%w; the restore is incomplete, and can be repeated", err)
+	}
+	for _, name := range copied.LeftOut {
+		r.leftOut[name] = true
 	}
 	r.result.Copied = &copied
 	return nil

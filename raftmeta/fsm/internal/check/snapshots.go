@@ -13,7 +13,7 @@ import (
 func (c *checker) snapshots() {
 	all := map[uint64]*schema.Snapshot{}
 	deleted := map[uint64]bool{}
-	var newest uint64
+	var newest, newestFull uint64
 	indexed := 0
 	c.each(schema.PrefixSnapshot, func(k, v []byte) {
 		ok := len(k) >= 10
@@ -25,7 +25,9 @@ func (c *checker) snapshots() {
 			var s *schema.Snapshot
 			if s, ok = schema.DecodeSnapshot(v); ok && bytes.Equal(k, schema.SnapshotKey(s.ID)) {
 				all[s.ID], newest = s, max(newest, s.ID)
-				c.snapshot(s)
+				if c.snapshot(s); s.IsFull() {
+					newestFull = max(newestFull, s.ID)
+				}
 			}
 		case k[1] == schema.SnapshotByName || k[1] == schema.SnapshotBySlot:
 			indexed++
@@ -43,6 +45,9 @@ func (c *checker) snapshots() {
 	}
 	c.counter(schema.Snapshots, uint64(len(all)))
 	c.counter(schema.NewestSnapshot, newest)
+	if c.counters[schema.NewestFull] != 0 { // Lower levels do not keep it.
+		c.counter(schema.NewestFull, newestFull)
+	}
 	for _, dir := range slices.Sorted(maps.Keys(c.snapshotDirs)) {
 		if !c.state.AnyKey(schema.SnapshotNameKey(dir, "")) {
 			c.fault("directory %d is marked as having snapshots, but has none", dir)

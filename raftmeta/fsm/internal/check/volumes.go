@@ -33,7 +33,11 @@ func (c *checker) extension(n *schema.Inode) {
 	if n.IsVolumeRoot {
 		if v, ok := lookup(c, schema.VolumeKey(n.Volume), schema.DecodeVolume); !ok || v.Root != n.Ino || v.State > cfs.VolumeConverting {
 			c.fault("inode %d is marked as the root of volume %d, which has another root or none", n.Ino, n.Volume)
+		} else if n.Scratch != (v.ScratchSince != 0) || n.Scratch && !n.IsShared {
+			c.fault("volume %d and its root disagree on whether it is a scratch volume", v.ID)
 		}
+	} else if n.Scratch {
+		c.fault("inode %d is marked as a scratch volume, but is not the root of a volume", n.Ino)
 	}
 	if n.HasSnapshots {
 		c.snapshotDirs[n.Ino] = true

@@ -86,6 +86,9 @@ const (
 	Snapshots      = "snapshots"
 	NewestSnapshot = "newest-snapshot" // its ID
 	LastSlot       = "last-slot"       // snapshot slot that was assigned last
+	// NewestFull is the newest snapshot that includes scratch volumes. It may be 0 if that is older
+	// than all of them.
+	NewestFull = "newest-full-snapshot"
 	// Relabelling is the volume whose tree is being walked. It is AnyVolume for trees that
 	// replication has moved between volumes.
 	Relabelling = "relabelling"

@@ -62,8 +62,9 @@ func ACLFlag(name string) uint8 {
 	return 0
 }
 
-// Flags that only say which parts a record has.
+// Flags that are not in Inode.Flags. Most only say which parts a record has.
 const (
+	isScratch  uint8 = 1 << 5
 	isExtended uint8 = 1 << 6
 	isCut      uint8 = 1 << 7
 )
@@ -124,7 +125,7 @@ func (e *Encoder) Inode(n *Inode) []byte {
 	e.attr(&n.Attr)
 	e.u64(uint64(n.Parent))
 	e.u64(n.Stored)
-	if flags := n.Flags | FlagIf(n.Cut > 0, isCut) | FlagIf(n.Extended, isExtended); flags != 0 {
+	if flags := n.Flags | FlagIf(n.Cut > 0, isCut) | FlagIf(n.Extended, isExtended) | FlagIf(n.Scratch, isScratch); flags != 0 {
 		e.u8(flags)
 	}
 	if n.Cut > 0 {
@@ -175,7 +176,7 @@ func DecodeInode(b []byte) (*Inode, bool) {
 	n := &Inode{Attr: d.attr(), Parent: cfs.Ino(d.u64()), Stored: d.u64()}
 	if len(d.b) > 0 {
 		flags := d.u8()
-		n.Flags = flags &^ (isCut | isExtended)
+		n.Flags, n.Scratch = flags&^(isCut|isExtended|isScratch), flags&isScratch != 0
 		if flags&isCut != 0 {
 			n.HighMap, n.Cut = d.u32(), d.u64()
 			d.bad = d.bad || n.Cut == 0

@@ -32,10 +32,20 @@ type Snapshot struct {
 // Renumber turns the attributes of a live inode into those of its copy. The generation is above
 // that of any earlier snapshot in the slot.
 func (s *Snapshot) Renumber(a *cfs.Attr, view cfs.Ino) {
+	if a.LeftOut = s.LeavesOut(a); a.LeftOut {
+		a.Nlink = 2
+	}
 	if a.Ino != 0 {
 		a.Ino, a.Gen, a.Owner, a.HasSnapshots = a.Ino.InSnapshot(s.Slot)|view, s.ID, 0, false
 	}
 }
+
+// IsFull reports whether the snapshot includes scratch volumes.
+func (s *Snapshot) IsFull() bool { return cfs.IsReplicationSchedule(s.Schedule) }
+
+// LeavesOut reports whether the snapshot lacks the entries of a directory. a has the live number,
+// and the attributes at the time of the snapshot.
+func (s *Snapshot) LeavesOut(a *cfs.Attr) bool { return a.Scratch && a.Ino != s.Dir && !s.IsFull() }
 
 // Root returns the inode of the snapshot's root directory.
 func (s *Snapshot) Root() cfs.Ino { return s.Dir.InSnapshot(s.Slot) }
@@ -121,8 +131,8 @@ const (
 )
 
 // Cover says which snapshots may contain a row: those of a volume, or of one above it, that were
-// taken at or after born and before died. It may include snapshots that do not. The zero cover is
-// empty.
+// taken at or after born and before died. Of those above a volume that was a scratch volume at born,
+// it has only the full ones. It may include snapshots that lack the row. The zero cover is empty.
 type Cover struct {
 	Volume     cfs.VolumeID
 	Born, Died uint64

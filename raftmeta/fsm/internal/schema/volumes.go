@@ -19,6 +19,7 @@ type Volume struct {
 	Bytes, Inodes uint64
 	Snapshots     uint32
 	Newest        uint64 // of those snapshots, or 0
+	ScratchSince  uint64 // see cfs.Volume
 }
 
 // VolumeKey returns the key of a volume.
@@ -40,6 +41,9 @@ func (e *Encoder) Volume(v *Volume) []byte {
 	e.u64(v.Inodes)
 	e.u32(v.Snapshots)
 	e.u64(v.Newest)
+	if v.ScratchSince != 0 {
+		e.u64(v.ScratchSince)
+	}
 	return e.b
 }
 
@@ -49,6 +53,10 @@ func DecodeVolume(b []byte) (Volume, bool) {
 	v := Volume{
 		ID: cfs.VolumeID(d.u32()), Parent: cfs.VolumeID(d.u32()), Root: cfs.Ino(d.u64()), State: cfs.VolumeState(d.u8()),
 		Quota: cfs.Quota{Bytes: d.u64(), Inodes: d.u64()}, Bytes: d.u64(), Inodes: d.u64(), Snapshots: d.u32(), Newest: d.u64(),
+	}
+	if len(d.b) > 0 {
+		v.ScratchSince = d.u64()
+		d.bad = d.bad || v.ScratchSince == 0
 	}
 	return v, d.ok() && v.State >= cfs.VolumeReady && v.State <= VolumeRemoved
 }
