@@ -10,13 +10,12 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/rowpack"
 )
 
 const (
 	// isolateTimeout limits the work on one new stripe.
 	isolateTimeout = time.Minute
-	// maxIsolated bounds the rows of that stripe, which share a command.
-	maxIsolated = 128
 	// isolateWorkers bounds the calls of one isolator that work at once.
 	isolateWorkers = 2
 )
@@ -69,23 +68,18 @@ func (is *isolator) withClient(ctx context.Context, fn func(*client.Raw) error) 
 
 // isolateRows leaves out the rows of a stripe that meets a concurrent change.
 func isolateRows(ctx context.Context, raw *client.Raw, rows []cfs.MixedRow) error {
-	for len(rows) > 0 {
-		n, size := 1, rows[0].Extent.Len
-		for ; n < min(len(rows), maxIsolated) && rows[n].Volume == rows[0].Volume && size+rows[n].Extent.Len <= client.MaxPut; n++ {
-			size += rows[n].Extent.Len
-		}
-		switch err := isolateTogether(ctx, raw, rows[:n], make([]byte, size)); cfs.KindOf(err) {
+	for pack := range rowpack.Split(rows, client.MaxPut) {
+		switch err := isolateTogether(ctx, raw, pack); cfs.KindOf(err) {
 		case cfs.KindOK, cfs.Stale, cfs.StaleEpoch, cfs.BelowFloor, cfs.NoSession:
 		default:
 			return cfs.E("separate the data from that of other volumes", cfs.KindOf(err), err)
 		}
-		rows = rows[n:]
 	}
 	return nil
 }
 
-// isolateTogether packs rows of one volume, whose bytes fill buf.
-func isolateTogether(ctx context.Context, raw *client.Raw, rows []cfs.MixedRow, buf []byte) error {
+func isolateTogether(ctx context.Context, raw *client.Raw, pack rowpack.Pack) error {
+	buf := make([]byte, pack.Bytes)
 	ctx, cancel := context.WithTimeout(ctx, isolateTimeout)
 	defer cancel()
 	release, err := raw.Reserve(ctx, len(buf))
@@ -93,11 +87,7 @@ func isolateTogether(ctx context.Context, raw *client.Raw, rows []cfs.MixedRow, 
 		return err
 	}
 	defer release()
-	old := make([]cfs.Extent, len(rows))
-	for i := range rows {
-		old[i] = rows[i].Extent
-	}
-	if err := raw.Read(ctx, old, buf); err != nil {
+	if err := raw.Read(ctx, pack.Extents(), buf); err != nil {
 		return err
 	}
 	put, err := raw.Put(ctx, buf)
@@ -105,20 +95,7 @@ func isolateTogether(ctx context.Context, raw *client.Raw, rows []cfs.MixedRow, 
 		return err
 	}
 	defer put.Release()
-	ops, at := make([]cfs.Op, len(rows)), uint64(0)
-	for i, row := range rows {
-		op, end := &ops[i], at+row.Extent.Len
-		*op = cfs.Op{Kind: cfs.OpRelocate, Exclusive: true, Ino: row.Ino, Flags: row.Map, Expect: old[i : i+1], Epochs: put.Epochs, Attr: cfs.Attr{Volume: row.Volume}}
-		for _, x := range put.Extents {
-			if x.Off < end && x.End() > at {
-				piece := x.Slice(max(x.Off, at), min(x.End(), end))
-				piece.Off += uint64(row.Extent.StripeOff) - at
-				op.Extents = append(op.Extents, piece)
-			}
-		}
-		at = end
-	}
-	reply, err := raw.Submit(ctx, ops)
+	reply, err := raw.Submit(ctx, pack.Ops(put.Extents, put.Epochs))
 	if err == nil && reply.Kind != cfs.KindOK {
 		err = cfs.E("relocate", reply.Kind, nil)
 	}

@@ -47,7 +47,7 @@ func (p *RestripePolicy) groupsToLeave(m *cfs.Map) map[cfs.PGID]urgency {
 		case g.Writable && !m.Encryption.MayWrite(&g):
 			return nil // The groups of a new key are not planned yet.
 		case g.Writable && !detours[g.ID]:
-		case g.Key != m.Encryption.Key && !p.degraded && !p.cramped && !narrowed && !m.Settings.ReclaimHeld:
+		case g.Key != m.Encryption.Key && !p.degraded && !p.cramped && !narrowed && !p.reclaimHeld:
 			leave[g.ID] = moves
 		case p.stranded[g.ID] || !p.cramped && g.Protection().Less(p.weakest):
 			leave[g.ID] = movesIfShared
@@ -74,26 +74,41 @@ func (u urgency) selects(x *cfs.Extent) bool {
 }
 
 func (qr *querier) relocations(q *cfs.Query, p *RestripePolicy, a *cfs.Answer) {
-	leave, spare := p.leave, p.spare
-	if len(leave) == 0 {
+	leaves := func(x *cfs.Extent) bool { return p.leave[x.PG].selects(x) }
+	sparse := q.Sparse && qr.mayCompact(p)
+	if len(p.leave) == 0 && !sparse {
 		return
 	}
-	live, saved := qr.rowsIn(leave, q, a)
+	live, saved := qr.rowsIn(func(x *cfs.Extent) bool { return leaves(x) || sparse && mayBeSparse(x) }, q, a)
 	var n *schema.Inode
-	a.Rows = slices.DeleteFunc(live, func(r cfs.ExtentRow) bool {
+	rows := slices.DeleteFunc(live, func(r cfs.ExtentRow) bool {
+		s, ok := qr.stripe(schema.RefOf(&r.Extent))
+		if !ok || !leaves(&r.Extent) && !qr.isWorthCompacting(s, &r.Extent, p) {
+			return true
+		}
 		if n == nil || n.Ino != r.Ino {
 			n, _ = qr.inode(r.Ino)
 		}
 		if n == nil || !n.Holds(r.Map, r.Extent.Off) {
 			return true // A dead row is deleted soon, or becomes an image.
 		}
-		s, ok := qr.stripe(schema.RefOf(&r.Extent))
-		return !ok || leave[r.Extent.PG] != moves && !qr.outlives(s, n, &r.Extent, qr.newestIn(n.Cover()))
+		s.Shared = s.Shared && leaves(&r.Extent) // cfs.QueryWindows repacks what only files use.
+		return p.leave[r.Extent.PG] != moves && !qr.outlives(s, n, &r.Extent, qr.newestIn(n.Cover()))
 	})
-	a.Rows = append(a.Rows, saved...)
-	slices.SortFunc(a.Rows, compareRows)
-	a.Rows = qr.affordable(a.Rows, leave, spare)
+	rows = append(rows, saved...)
+	slices.SortFunc(rows, compareRows)
+	var alone []cfs.ExtentRow
+	for _, r := range rows {
+		if leaves(&r.Extent) {
+			a.Rows = append(a.Rows, r)
+		} else {
+			alone = append(alone, r)
+		}
+	}
+	spare := p.spare
+	a.Rows = qr.affordable(a.Rows, &spare, func(pg cfs.PGID) bool { return p.leave[pg] > movesIfCheaper })
 	a.Rows = slices.CompactFunc(a.Rows, func(x, y cfs.ExtentRow) bool { return compareRows(x, y) == 0 })
+	a.SparseRows = qr.sparseRows(alone, p, spare)
 }
 
 // groupRows answers a cfs.QueryGroupRows.
@@ -102,16 +117,16 @@ func (qr *querier) groupRows(q *cfs.Query, a *cfs.Answer) {
 	for _, id := range q.PGs {
 		groups[id] = moves
 	}
-	live, saved := qr.rowsIn(groups, q, a)
+	live, saved := qr.rowsIn(func(x *cfs.Extent) bool { return groups[x.PG].selects(x) }, q, a)
 	a.Rows = append(live, saved...)
 }
 
-// rowsIn returns one page of the extent rows that name the groups, and of the images of such rows.
+// rowsIn returns one page of the extent rows that are selected, and of the images of such rows.
 // It starts at the position in q, and stores the next one in a.
-func (qr *querier) rowsIn(groups map[cfs.PGID]urgency, q *cfs.Query, a *cfs.Answer) (live, saved []cfs.ExtentRow) {
+func (qr *querier) rowsIn(selects func(*cfs.Extent) bool, q *cfs.Query, a *cfs.Answer) (live, saved []cfs.ExtentRow) {
 	from, end := schema.ExtentKey(q.Ino, uint32(q.Index), q.Off), []byte{schema.PrefixExtent + 1}
-	saved, end = qr.savedRowsIn(groups, from, end)
-	live, end = qr.liveRowsIn(groups, from, end)
+	saved, end = qr.savedRowsIn(selects, from, end)
+	live, end = qr.liveRowsIn(selects, from, end)
 	if a.More = len(end) == schema.ExtentKeyBytes; a.More {
 		a.Next = cfs.Window{Ino: schema.InoAt(end, 1), End: uint64(schema.Uint32(end[9:])), Off: schema.Uint64(end[13:])}
 	}
@@ -121,8 +136,9 @@ func (qr *querier) rowsIn(groups map[cfs.PGID]urgency, q *cfs.Query, a *cfs.Answ
 }
 
 // affordable drops the rows for whose stripes there is no space. A copy takes spare space unless it
-// exists already, or moving these rows frees the old stripe.
-func (qr *querier) affordable(rows []cfs.ExtentRow, leave map[cfs.PGID]urgency, spare uint64) []cfs.ExtentRow {
+// exists already, or moving these rows frees the old stripe. A stripe that a backup retains is copied
+// only in the groups that evenIfRetained accepts.
+func (qr *querier) affordable(rows []cfs.ExtentRow, spare *uint64, evenIfRetained func(cfs.PGID) bool) []cfs.ExtentRow {
 	refs := map[cfs.StripeRef]uint32{}
 	for i := range rows {
 		refs[schema.RefOf(&rows[i].Extent)]++
@@ -137,10 +153,10 @@ func (qr *querier) affordable(rows []cfs.ExtentRow, leave map[cfs.PGID]urgency, 
 		retained := ok && qr.retainer(s, schema.Forever) != nil
 		switch waits[ref] = false; {
 		case !ok, !retained && refs[ref] >= s.Refs, s.Moved && qr.relocatedTo(ref) != nil:
-		case spare == 0, retained && leave[ref.PG] <= movesIfCheaper:
+		case *spare == 0, retained && !evenIfRetained(ref.PG):
 			waits[ref] = true
 		default:
-			spare -= min(spare, uint64(s.Len))
+			*spare -= min(*spare, uint64(s.Len))
 		}
 		return waits[ref]
 	})
@@ -157,9 +173,8 @@ func rowOf(key []byte, x cfs.Extent) cfs.ExtentRow {
 	return cfs.ExtentRow{Ino: schema.InoAt(key, 1), Map: schema.Uint32(key[9:]), Extent: x}
 }
 
-// liveRowsIn returns the extent rows in [from, to) that name one of the groups, and where it
-// stopped.
-func (qr *querier) liveRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (rows []cfs.ExtentRow, end []byte) {
+// liveRowsIn returns the extent rows in [from, to) that are selected, and where it stopped.
+func (qr *querier) liveRowsIn(selects func(*cfs.Extent) bool, from, to []byte) (rows []cfs.ExtentRow, end []byte) {
 	looks, end := 0, to
 	qr.Scan(from, to, func(k, v []byte) bool {
 		if len(k) != schema.ExtentKeyBytes {
@@ -173,7 +188,7 @@ func (qr *querier) liveRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (row
 		x, ok := schema.DecodeExtentInPlace(schema.Uint64(k[13:]), v)
 		if !ok {
 			qr.Corrupt(k)
-		} else if groups[x.PG].selects(&x) {
+		} else if selects(&x) {
 			rows = append(rows, rowOf(k, x))
 		}
 		return ok
@@ -182,7 +197,7 @@ func (qr *querier) liveRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (row
 }
 
 // savedRowsIn is like liveRowsIn for the images of those rows.
-func (qr *querier) savedRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (rows []cfs.ExtentRow, end []byte) {
+func (qr *querier) savedRowsIn(selects func(*cfs.Extent) bool, from, to []byte) (rows []cfs.ExtentRow, end []byte) {
 	looks, end := 0, to
 	var last []byte
 	qr.Scan(append([]byte{schema.PrefixImage}, from...), append([]byte{schema.PrefixImage}, to...), func(k, v []byte) bool {
@@ -197,7 +212,7 @@ func (qr *querier) savedRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (ro
 		}
 		last = append(last[:0], key...)
 		for _, x := range xs {
-			if groups[x.PG].selects(&x) {
+			if selects(&x) {
 				rows = append(rows, rowOf(key, x))
 			}
 		}
@@ -289,6 +304,10 @@ func (t *tx) relocatePart(op *cfs.Op) cfs.Kind {
 	want := &op.Expect[0]
 	r, key := &relocation{schema.RefOf(want), want.StripeLen, op.Extents}, schema.ExtentKey(op.Ino, op.Flags, want.End())
 	t.stripes.claim(op.Extents, op.Attr.Volume)
+	if old := *want; t.features().scratch {
+		old.Off = uint64(old.StripeOff)
+		t.stripes.inheritOrigins(op.Extents, []cfs.Extent{old})
+	}
 	if live := t.relocateRow(op.Ino, op.Flags, want.End(), r); !t.images.relocate(key, key, r) && !live {
 		// An earlier relocation has split an image, whose key has the end of its last piece.
 		t.images.relocate(key, schema.ExtentKey(op.Ino, op.Flags, want.End()+uint64(cfs.Geo4p2.MaxData())), r)

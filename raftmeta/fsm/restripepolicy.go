@@ -18,21 +18,22 @@ type RestripePolicy struct {
 	// Steady is set if only a change to a file or its stripes can make it worth restriping.
 	Steady bool
 
-	best       cfs.Geometry // of the full stripes that can be written now
-	size       uint64       // of a window, in bytes; 0 if nothing can be written
-	inlineFull bool         // inline extents are to become fewer
-	geometry   map[cfs.PGID]cfs.Geometry
-	usage      map[cfs.PGID]cfs.GroupUsage
-	stranded   map[cfs.PGID]bool    // a slot has to move and cannot: the data must
-	small      cfs.Geometry         // of the small stripes that can be written now
-	lesser     map[cfs.PGID]bool    // new stripes would be safer, or as safe and smaller
-	confined   map[cfs.PGID]bool    // narrow, and a wider stripe would need a device that has no room
-	weakest    cfs.Protection       // of the writable groups
-	degraded   bool                 // new stripes are less safe than with all devices up
-	tolerated  uint64               // hundredths by which a window may exceed its ideal size
-	spare      uint64               // bytes of file data that copies of retained stripes may take
-	cramped    bool                 // there is no room for windows to grow
-	leave      map[cfs.PGID]urgency // the groups whose stripes should be relocated
+	best        cfs.Geometry // of the full stripes that can be written now
+	size        uint64       // of a window, in bytes; 0 if nothing can be written
+	inlineFull  bool         // inline extents are to become fewer
+	geometry    map[cfs.PGID]cfs.Geometry
+	usage       map[cfs.PGID]cfs.GroupUsage
+	stranded    map[cfs.PGID]bool    // a slot has to move and cannot: the data must
+	small       cfs.Geometry         // of the small stripes that can be written now
+	lesser      map[cfs.PGID]bool    // new stripes would be safer, or as safe and smaller
+	confined    map[cfs.PGID]bool    // narrow, and a wider stripe would need a device that has no room
+	weakest     cfs.Protection       // of the writable groups
+	degraded    bool                 // new stripes are less safe than with all devices up
+	tolerated   uint64               // hundredths by which a window may exceed its ideal size
+	spare       uint64               // bytes of file data that copies of retained stripes may take
+	cramped     bool                 // there is no room for windows to grow
+	reclaimHeld bool                 // freed stripes are not deleted
+	leave       map[cfs.PGID]urgency // the groups whose stripes should be relocated
 }
 
 // ReadRestripePolicy returns the policy for a state whose cluster map is m.
@@ -101,7 +102,7 @@ func (qr *querier) restripePolicy(m *cfs.Map) *RestripePolicy {
 	p.tolerated = max(leastTolerated, free/max((total-free)/(100*tolerance), 1))
 	p.spare = layout.Spare(free, total)
 	p.cramped = !layout.WorthNarrowing(free, total)
-	p.size = uint64(p.best.MaxData())
+	p.size, p.reclaimHeld = uint64(p.best.MaxData()), m.Settings.ReclaimHeld
 	p.inlineFull = qr.Counter(schema.InlineBytes) > qr.config().InlineLimit()/2
 	p.Steady = p.size > 0 && !p.cramped && !p.inlineFull && p.tolerated >= sparseRatio &&
 		!slices.ContainsFunc(usage, func(u cfs.GroupUsage) bool { return p.lesser[u.PG] || p.stranded[u.PG] })

@@ -43,6 +43,7 @@ type relocator struct {
 	found    int
 
 	key, nextKey cfs.KeyID // the newest key of this scan, and of the next
+	sparse       bool      // this scan also compacts
 }
 
 // Relocate runs a pass, and returns how many rows it found and how many it relocated.
@@ -50,13 +51,18 @@ func (r *Worker) Relocate(ctx context.Context) (found, relocated int, err error)
 	if r.mover.Sessions.Maps.Current().Level < cfs.LevelVolumes {
 		return 0, 0, nil
 	}
-	p := &relocator{Worker: r, nextKey: noKey}
+	p := &relocator{Worker: r, nextKey: noKey, sparse: r.compactionDue.Swap(false)}
 	for _, g := range r.mover.Sessions.Maps.Current().Groups {
 		p.nextKey = min(p.nextKey, g.Key)
 	}
 	for p.nextKey != noKey && err == nil {
 		p.key, p.nextKey = p.nextKey, noKey
-		err = p.scan(ctx)
+		if err = p.scan(ctx); err == nil {
+			p.sparse = false
+		}
+	}
+	if p.sparse {
+		r.compactionDue.Store(true)
 	}
 	return p.found, p.rows, err
 }
@@ -75,7 +81,7 @@ func (p *relocator) defers(row cfs.ExtentRow) bool {
 
 // scan lists the rows once, and relocates those that need not wait.
 func (p *relocator) scan(ctx context.Context) error {
-	first, resumed := cfs.Query{Kind: cfs.QueryRelocations, Scan: cfs.Scan{Kind: cfs.ScanRelocate}}, false
+	first, resumed := cfs.Query{Kind: cfs.QueryRelocations, Sparse: p.sparse, Scan: cfs.Scan{Kind: cfs.ScanRelocate}}, false
 	for q := new(first); ; {
 		ctxtime.Sleep(ctx, time.Until(p.relocateAt))
 		start := time.Now()
@@ -86,7 +92,10 @@ func (p *relocator) scan(ctx context.Context) error {
 		p.relocateAt, resumed = time.Now().Add(a.Pause(time.Since(start))), resumed || a.Resumed
 		a.Rows = slices.DeleteFunc(a.Rows, p.defers)
 		p.found += len(a.Rows)
-		if err := p.page(ctx, a.Rows); err != nil || !a.More && !resumed {
+		if err := p.page(ctx, a.Rows); err != nil {
+			return err
+		}
+		if err := p.compact(ctx, a.SparseRows); err != nil || !a.More && !resumed {
 			return err
 		}
 		if !a.More { // The earlier files must be done before the stripes of a newer key move.
@@ -160,30 +169,34 @@ func (p *relocator) stripe(ctx context.Context, ref cfs.StripeRef, rows []cfs.Ex
 	return nil
 }
 
-// copy reads the whole stripe of a row and writes a copy. After an error, the result lists the
-// pieces that were already written.
-func (p *relocator) copy(ctx context.Context, s *session.Session, row cfs.ExtentRow) (to stripeCopy, err error) {
-	m, whole := p.mover, row.Extent
+// copy is copyExtents for the whole stripe of a row.
+func (p *relocator) copy(ctx context.Context, s *session.Session, row cfs.ExtentRow) (stripeCopy, error) {
+	whole := row.Extent
 	whole.Off, whole.StripeOff, whole.Len = 0, 0, uint64(whole.StripeLen)
-	if whole.Len > maxBuffer {
-		return to, cfs.Errorf("relocate", cfs.BadRequest, "stripe %v has an invalid length of %d", whole.Stripe, whole.Len)
+	return p.copyExtents(ctx, s, []cfs.Extent{whole}, whole.Len)
+}
+
+// copyExtents writes the bytes of extents as new stripes. After an error, the result lists the pieces
+// that were already written.
+func (r *Worker) copyExtents(ctx context.Context, s *session.Session, extents []cfs.Extent, size uint64) (to stripeCopy, err error) {
+	if size > maxBuffer {
+		return to, cfs.Errorf("relocate", cfs.BadRequest, "stripe %v has an invalid length of %d", extents[0].Stripe, size)
 	}
-	w := &rewrite{ino: row.Ino, hi: whole.Len}
-	w.add(whole)
+	m, w := r.mover, &rewrite{n: int(size)}
 	buf, err := m.Alloc(ctx, w.n)
 	if err != nil {
 		return to, err
 	}
 	defer buf.Free()
-	if err := p.pace.take(ctx, w.n); err != nil {
+	if err := r.pace.take(ctx, w.n); err != nil {
 		return to, err
 	}
-	if err := m.Read(ctx, w.old, buf.Bytes); err != nil {
+	if err := m.Read(ctx, extents, buf.Bytes); err != nil {
 		return to, err
 	}
-	if to.pieces, to.epochs, err = m.putWindow(ctx, s, w, buf.Bytes, &p.pace); err == nil {
+	if to.pieces, to.epochs, err = m.putWindow(ctx, s, w, buf.Bytes, &r.pace); err == nil {
 		m.Stats.Windows.Add(1)
-		m.Stats.Bytes.Add(whole.Len)
+		m.Stats.Bytes.Add(size)
 	}
 	return to, err
 }

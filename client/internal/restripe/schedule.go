@@ -44,6 +44,7 @@ func (r *Worker) Run(ctx context.Context) {
 		}
 		if s.query == nil && (wanted || time.Now().After(s.repeat) || r.mover.spaceWasLow() && s.index != r.passed) {
 			s.query, s.began = &cfs.Query{Kind: cfs.QueryWindows, Scan: cfs.Scan{Kind: cfs.ScanRestripe}}, time.Now()
+			r.compactionDue.Store(true)
 		}
 		for s.query != nil && !s.due.After(next) && ctx.Err() == nil {
 			if ctxtime.Sleep(ctx, time.Until(s.due)); r.sweepPage(ctx, s) > 0 && s.query == nil {
@@ -91,7 +92,7 @@ func (r *Worker) relocateOnChange(ctx context.Context, changed <-chan uint64) {
 		case <-ctx.Done():
 			return
 		case index := <-changed:
-			for again := index != idleIndex; again && !r.mover.Sessions.MetadataFull.Load(); {
+			for again := index != idleIndex || r.compactionDue.Load(); again && !r.mover.Sessions.MetadataFull.Load(); {
 				found, relocated, err := r.Relocate(ctx)
 				if r.report(ctx, err); found == 0 && err == nil {
 					idleIndex = index

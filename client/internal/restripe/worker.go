@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -44,6 +45,8 @@ type Worker struct {
 	passed uint64 // the log index at which the last complete pass over the queue began
 	// relocateAt is the earliest time for the next query for relocations.
 	relocateAt time.Time
+	// compactionDue is set by each sweep, whose causes may also have left pinned stripes sparse.
+	compactionDue atomic.Bool
 }
 
 // NewWorker returns a Worker that moves data with m.
