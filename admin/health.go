@@ -136,6 +136,7 @@ func (v *survey) runChecks() Health {
 	h.limit("maintenance", func() { h.checkMaintenance(v.Map) })
 	h.limit("vanished services", func() { h.checkVanished(v.vanished()) })
 	h.checkQuotas(v)
+	h.checkGrants(v)
 	h.limit("journal consumers", func() { h.checkJournal(v) })
 	h.limit("backups", func() { h.checkBackups(v) })
 	h.checkReplication(v)

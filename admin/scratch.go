@@ -19,9 +19,9 @@ func (c *Client) CreateScratchVolume(ctx context.Context, dir string, quota cfs.
 	switch m, err := c.conn().BriefMap(ctx); {
 	case err != nil:
 		return nil, err
-	case m.Level < cfs.LevelScratch: // An older leader would ignore the flag.
+	case m.Level < cfs.LevelPolicies: // An older leader would ignore the flag.
 		return nil, cfs.Errorf("", cfs.Unsupported, "scratch volumes need feature level %d, but the cluster is at level %d: "+
-			`upgrade every server, then run "cfs admin upgrade finish"`, cfs.LevelScratch, m.Level)
+			`upgrade every server, then run "cfs admin upgrade finish"`, cfs.LevelPolicies, m.Level)
 	}
 	return c.createVolume(ctx, dir, cfs.Op{Kind: cfs.OpSetVolume, Exclusive: true, Flags: cfs.VolumeScratch, Quota: quota}, Options{})
 }

@@ -64,7 +64,7 @@ func (c *Client) spaceHolders(ctx context.Context, census *wirepb.Census) (*spac
 		if err != nil {
 			return nil, err
 		}
-		all = slices.DeleteFunc(all, func(s Snapshot) bool { return strings.Contains(s.Schedule, "/") != set.Safety })
+		all = slices.DeleteFunc(all, func(s Snapshot) bool { return cfs.IsReplicationSchedule(s.Schedule) != set.Safety })
 		holders.snapshots = append(holders.snapshots, sortedBy(all, func(s Snapshot) uint64 { return s.ID }))
 	}
 	return holders, nil

@@ -6,10 +6,11 @@ type GrantID uint64
 
 // The limits of grants and rate limits.
 const (
-	MaxGrants       = 4096
-	MaxGrantVolumes = 16
-	MaxGrantPath    = 512 // bytes
-	MaxClientLimits = 4096
+	MaxGrants         = 4096
+	MaxGrantVolumes   = 16
+	MaxGrantPath      = 512 // bytes
+	MaxGrantAncestors = 128
+	MaxClientLimits   = 4096
 )
 
 // GrantMode is what a grant allows in a volume. A higher mode allows more. The numbers are stable.
@@ -43,13 +44,33 @@ type Grant struct {
 	ChangedNS  int64  // rises with each change
 	Volumes    []GrantVolume
 	Limit      RateLimit // for all its clients together
+	// Ancestors are the directories above the volumes, whose permissions bind its clients. A grant
+	// from below LevelPolicies has none. They are not sent to clients.
+	Ancestors []GrantAncestor
 }
+
+// GrantAncestor is a directory, and its path when a volume below it was granted.
+type GrantAncestor struct {
+	Path string
+	Ino  Ino
+}
+
+// AncestorPermissions are the present permissions of a GrantAncestor.
+type AncestorPermissions struct {
+	Path           string
+	Mode, UID, GID uint32
+	ACL            string // the value of XattrACLAccess, or empty
+}
+
+// Restricts reports whether some user may be unable to search the directory.
+func (p AncestorPermissions) Restricts() bool { return p.Mode&0o111 != 0o111 || p.ACL != "" }
 
 // Confinement is what a confined client knows about its grant.
 type Confinement struct {
 	Grant Grant
 	// ReadOnly lists the volumes within the grant's that it must not change, in ascending order.
-	ReadOnly []VolumeID
+	ReadOnly  []VolumeID
+	Ancestors []AncestorPermissions
 }
 
 // Ticket lets the clients of a grant read a stripe, and refer to it.
@@ -70,4 +91,21 @@ type ClientLimit struct {
 type MixedRow struct {
 	ExtentRow
 	Volume VolumeID
+}
+
+// GrantFaultKind says how a path of a grant differs from that path on other clients. The numbers
+// are stable.
+type GrantFaultKind uint8
+
+// The kinds of GrantFault.
+const (
+	GrantMoved         GrantFaultKind = iota + 1 // it is at Other, or else was replaced
+	GrantBypassesMode                            // the permissions of Other do not bind the clients
+	GrantBypassesQuota                           // the user and group quotas of Other do not apply
+)
+
+// GrantFault describes one path of a grant.
+type GrantFault struct {
+	Kind               GrantFaultKind
+	Grant, Path, Other string
 }

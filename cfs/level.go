@@ -55,11 +55,12 @@ const (
 	LevelDelegations
 	// LevelMutes adds the mutes of health checks.
 	LevelMutes
-	// LevelScratch adds scratch volumes, and keeps the origins of a row that is relocated alone.
-	LevelScratch
+	// LevelPolicies adds scratch volumes, grants that keep the permissions and user quotas above them,
+	// and one rule for quotas. It keeps the origins of a row that is relocated alone.
+	LevelPolicies
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelScratch
+	MaxLevel = LevelPolicies
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.

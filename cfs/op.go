@@ -119,7 +119,7 @@ const (
 	OpRemoveAccessKey
 	// OpSetVolume sets the quota of the volume whose root is {Ino, Quota}; another directory is
 	// NotFound. With Exclusive it makes the directory a volume, and an existing one is Exists.
-	// NoSpace is MaxVolumes, and Loop is MaxVolumeDepth. From LevelScratch on, {Flags: VolumeScratch}
+	// NoSpace is MaxVolumes, and Loop is MaxVolumeDepth. From LevelPolicies on, {Flags: VolumeScratch}
 	// makes it a scratch volume, which is NotEmpty if it has any file, and Invalid for the root.
 	//
 	// This and the next two operations are Busy while the state is being upgraded to LevelVolumes.
@@ -275,7 +275,8 @@ type Op struct {
 	Holds []SessionID
 	Lock  Lock
 	// CheckQuota makes OpWrite fail if it adds bytes beyond a quota, and OpCreate if no bytes are left.
-	// It must not be set for a change that the application has already seen succeed.
+	// From LevelPolicies on, it makes OpSetAttr fail if the file does not fit the quota of a new
+	// group. It must not be set for a change that the application has already seen succeed.
 	CheckQuota bool
 	// Claim marks an OpCreate, OpLink or OpRename whose caller relies on the new name having been
 	// free, as for a lock file (LevelReplay).

@@ -100,7 +100,7 @@ const (
 	QueryGrants
 	// QueryOwnerQuotas lists the owners in the volume of {Ino} from {Off: an OwnerQuota.Position,
 	// Limit}: OwnerQuotas, and the volume in Volumes. That is VolumeConverting while its files are
-	// being counted.
+	// being counted. With {WithAttrs}, a volume without owners lists those that it inherits.
 	QueryOwnerQuotas
 	// QueryGroupRows lists the extent rows whose stripes are in {PGs}: Rows. It includes the rows of
 	// snapshots, and those that await deletion. The position is that of QueryRelocations.

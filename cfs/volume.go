@@ -52,8 +52,13 @@ type Volume struct {
 	ScratchSince uint64
 }
 
-// VolumeScratch is a flag of OpSetVolume.
-const VolumeScratch uint32 = 1
+// The flags of OpSetVolume.
+const (
+	// VolumeScratch makes it a scratch volume.
+	VolumeScratch uint32 = 1 << iota
+	// VolumeInherits keeps a new volume's files under the user and group quotas that they had.
+	VolumeInherits
+)
 
 // VolumeSummary is what clients need to know about all volumes.
 type VolumeSummary struct {

@@ -17,10 +17,11 @@ func (c *Client) followGrant() {
 		if now.Confinement != nil && old.Confinement != nil && !slices.Equal(old.Confinement.ReadOnly, now.Confinement.ReadOnly) {
 			c.readOnlySince.Store(now.Volumes.Version)
 		}
-		if now.Confinement == nil || old.Confinement != nil && slices.Equal(old.Confinement.Grant.Volumes, now.Confinement.Grant.Volumes) {
+		was, is := old.Confinement, now.Confinement
+		if is == nil || was != nil && slices.Equal(was.Grant.Volumes, is.Grant.Volumes) && slices.Equal(was.Ancestors, is.Ancestors) {
 			return
 		}
-		if c.standIns.Store(scope.NewTree(&now.Confinement.Grant)); old.Confinement != nil {
+		if c.standIns.Store(scope.NewTree(&is.Grant, is.Ancestors...)); old.Confinement != nil {
 			c.leases.Invalidate()
 			c.wg.Go(func() { c.frontEnd.invalidate(Observer.ForgetAll) })
 		}

@@ -132,19 +132,24 @@ func (c *Client) SetAttr(ctx context.Context, cred cfs.Cred, i cfs.Ino, mask cfs
 		defer f.end()
 		n = f.n
 	}
+	if err := c.admitAttrs(ctx, cred, n, &op); err != nil {
+		return cfs.Attr{}, err
+	}
 	if n == nil {
 		return c.change(ctx, cred, op)
 	}
-	if !cred.Enforce && !n.refusesChanges(ctx) {
+	if !op.CheckQuota && !cred.Enforce && !n.refusesChanges(ctx) {
 		if out, ok := n.deferAttrs(mask, &a, 0); ok {
 			return out, nil
 		}
 	}
-	if out, ok, err := c.writeBehind.setAttr(ctx, cred, n, mask, &a); ok || err != nil {
-		return out, err
+	if !op.CheckQuota {
+		if out, ok, err := c.writeBehind.setAttr(ctx, cred, n, mask, &a); ok || err != nil {
+			return out, err
+		}
 	}
 	// A later commit of earlier writes must not undo a new size or new times, nor one of earlier changes any.
-	if mask&(cfs.SetSize|cfs.SetMtime|cfs.SetMtimeNow|cfs.SetCtime) == 0 && !n.hasPendingAttrs() {
+	if mask&(cfs.SetSize|cfs.SetMtime|cfs.SetMtimeNow|cfs.SetCtime) == 0 && !op.CheckQuota && !n.hasPendingAttrs() {
 		return c.change(ctx, cred, op)
 	}
 	var out cfs.Attr

@@ -37,7 +37,7 @@ func (wb *writeBehind) create(ctx context.Context, cred cfs.Cred, op cfs.Op) (a 
 	if d == nil || !d.holdsLease() || !d.isDirectory() || !wb.loadDefaultACL(ctx, d) {
 		return a, false, nil
 	}
-	if wb.hasQuotas() && d.admit(ctx, d.ownersOf(&op), cfs.Room{Inodes: 1}, nil) != nil {
+	if wb.hasQuotas() && d.admitGrowth(ctx, d.ownersOf(&op), 1) != nil {
 		return a, false, nil // The leader decides.
 	}
 	if err := cmp.Or(wb.awaitTurn(ctx), wb.inos.wait(ctx)); err != nil {

@@ -405,7 +405,7 @@ func (c *Client) UsageOf(ctx context.Context, i cfs.Ino, kind cfs.OwnerKind, id 
 	// The last query finds any row.
 	rows := []cfs.OwnerQuota{{Kind: kind, ID: id}, {Kind: kind, ID: cfs.DefaultOwner}, {}}
 	for n, row := range rows {
-		a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryOwnerQuotas, Ino: i.Live(), Off: row.Position(), Limit: 1})
+		a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryOwnerQuotas, Ino: i.Live(), Off: row.Position(), Limit: 1, WithAttrs: true})
 		if err != nil || len(a.Volumes) == 0 {
 			return u, err
 		}

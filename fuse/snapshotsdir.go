@@ -9,8 +9,9 @@ import (
 )
 
 // replacedViews lets programs use a directory named cfs.SnapshotsDirName where the name shows only
-// the snapshots of ancestors. A program such as rsync finds that view, takes it for its own directory,
-// and writes to it. The view is then replaced with a real directory, for which its node is a stand-in.
+// the snapshots of ancestors. A program such as rsync finds that view, takes it for its own
+// directory, and writes to it. The view is then replaced with a real directory, for which its node
+// is a stand-in.
 //
 // mkdir(2) in a view stays an error, because the result would look like a new snapshot.
 type replacedViews struct {
@@ -34,8 +35,9 @@ func (v *replacedViews) forget(node cfs.Ino) {
 	}
 }
 
-// replace precedes a request that sets the attributes of a directory, or creates a file in it. If that
-// is a view, it creates the real directory with the caller's permissions, and redirects the request.
+// replace precedes a request that sets the attributes of a directory, or creates a file in it. If
+// that is a view, it creates the real directory with the caller's permissions, and redirects the
+// request.
 func (v *replacedViews) replace(r *request, h *gofuse.InHeader) error {
 	if !r.node.IsSnapshotsDir() {
 		return nil

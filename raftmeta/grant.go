@@ -297,7 +297,7 @@ const restoreName = "cfs admin snapshot restore"
 // protectScratch stops an older snapshot restore at a scratch volume, live or in a snapshot. With
 // --delete it would delete the files that the snapshot has left out.
 func protectScratch(q *cfs.Query, a *cfs.Answer, p *wire.Peer) error {
-	if q.Kind == cfs.QueryReadDir && a.Attr.Scratch && p != nil && p.Levels.Max < cfs.LevelScratch && p.Name == restoreName {
+	if q.Kind == cfs.QueryReadDir && a.Attr.Scratch && p != nil && p.Levels.Max < cfs.LevelPolicies && p.Name == restoreName {
 		return cfs.Errorf("", cfs.Unsupported, "version %s cannot restore a tree with a scratch volume: install a newer version", p.Version)
 	}
 	return nil

@@ -35,6 +35,9 @@ func (n *Node) fetchMap(ctx context.Context, p *wire.Peer, q *wirepb.Query) (*wi
 		if err := confine(n, p, (*tenants.Gate).Describe, &current); err != nil {
 			return nil, err
 		}
+		if err := tenants.CheckClient(p, current.Confinement); err != nil {
+			return nil, err
+		}
 		if !q.SparseMap {
 			current.Devices = ls.topology.WithUsage(m).Devices
 		}

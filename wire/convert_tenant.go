@@ -60,14 +60,24 @@ func confinementToPB(c *cfs.Confinement) *wirepb.Confinement {
 	if c == nil {
 		return nil
 	}
-	return &wirepb.Confinement{Grant: GrantToPB(c.Grant), ReadOnly: list(c.ReadOnly, func(v cfs.VolumeID) uint32 { return uint32(v) })}
+	return &wirepb.Confinement{
+		Grant: GrantToPB(c.Grant), ReadOnly: list(c.ReadOnly, func(v cfs.VolumeID) uint32 { return uint32(v) }),
+		Ancestors: list(c.Ancestors, func(p cfs.AncestorPermissions) *wirepb.AncestorPermissions {
+			return &wirepb.AncestorPermissions{Path: nameToPB(p.Path), Mode: p.Mode, Uid: p.UID, Gid: p.GID, Acl: nameToPB(p.ACL)}
+		}),
+	}
 }
 
 func (r *refusal) confinement(m *wirepb.Confinement) *cfs.Confinement {
 	if m == nil {
 		return nil
 	}
-	return &cfs.Confinement{Grant: r.grant(m.Grant), ReadOnly: list(m.ReadOnly, func(v uint32) cfs.VolumeID { return cfs.VolumeID(v) })}
+	return &cfs.Confinement{
+		Grant: r.grant(m.Grant), ReadOnly: list(m.ReadOnly, func(v uint32) cfs.VolumeID { return cfs.VolumeID(v) }),
+		Ancestors: list(m.Ancestors, func(p *wirepb.AncestorPermissions) cfs.AncestorPermissions {
+			return cfs.AncestorPermissions{Path: string(p.GetPath()), Mode: p.GetMode(), UID: p.GetUid(), GID: p.GetGid(), ACL: string(p.GetAcl())}
+		}),
+	}
 }
 
 func clientLimitToPB(l cfs.ClientLimit) *wirepb.ClientLimit {

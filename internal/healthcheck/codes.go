@@ -40,6 +40,8 @@ const (
 	ClusterFilling          Code = "cluster-filling"
 	MetadataDiskLow         Code = "metadata-disk-low"
 	QuotaNear               Code = "quota-near"
+	GrantMoved              Code = "grant-moved"
+	GrantBypass             Code = "grant-bypass"
 	NoRedundancy            Code = "no-redundancy"
 	FewVoters               Code = "few-voters"
 	FewDomains              Code = "few-domains"

@@ -48,8 +48,8 @@ func (p Pack) Extents() []cfs.Extent {
 	return extents
 }
 
-// Ops returns the operations that point the rows at their copy. The Off of each stripe is its offset
-// in the bytes of the pack.
+// Ops returns the operations that point the rows at their copy. The Off of each stripe is its
+// offset in the bytes of the pack.
 func (p Pack) Ops(stripes []cfs.Extent, epochs []cfs.PGEpoch) []cfs.Op {
 	ops, at := make([]cfs.Op, len(p.Rows)), uint64(0)
 	for i, row := range p.Rows {

@@ -28,6 +28,9 @@ func (t *tx) setAttr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 			return k
 		}
 	}
+	if k := t.mayChangeGroup(n, op); k != cfs.KindOK {
+		return k
+	}
 	if k := t.setOwner(n, op); k != cfs.KindOK {
 		return k
 	}
@@ -57,6 +60,7 @@ func (t *tx) setAttr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	}
 	if op.Mask&(cfs.SetMode|cfs.SetUID|cfs.SetGID) != 0 {
 		t.absences.noteChange(n, schema.Perms)
+		t.changedPermissions(n)
 	}
 	if op.Mask&(cfs.SetAtime|cfs.SetAtimeNow|cfs.SetMtime|cfs.SetMtimeNow) != 0 {
 		t.absences.noteChange(n, schema.Times)
@@ -154,7 +158,9 @@ func (t *tx) setXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return k
 	}
 	t.versions.changedXattr(n, op.Name)
-	t.absences.noteChange(n, schema.Perms)
+	if t.absences.noteChange(n, schema.Perms); op.Name == cfs.XattrACLAccess {
+		t.changedPermissions(n)
+	}
 	t.touch(n)
 	res.Attr = n.Attr
 	return cfs.KindOK
@@ -217,7 +223,9 @@ func (t *tx) removeXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	t.del(key)
 	n.Flags &^= schema.ACLFlag(op.Name)
 	t.versions.changedXattr(n, op.Name)
-	t.absences.noteChange(n, schema.Perms)
+	if t.absences.noteChange(n, schema.Perms); op.Name == cfs.XattrACLAccess {
+		t.changedPermissions(n)
+	}
 	t.touch(n)
 	res.Attr = n.Attr
 	return cfs.KindOK

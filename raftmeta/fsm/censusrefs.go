@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
@@ -142,12 +141,13 @@ func (o *snapshotOwners) find(qr *querier, key []byte, id uint64, m *schema.Imag
 		o.seeks++
 		return !qr.hasImage(key, older, id)
 	}
+	cover := schema.Cover{Volume: m.Volume, Born: qr.scratchSince(m.Volume, m.Born)}
 	if newest = id; o.setOf(qr, id).Dir == 0 {
-		if newest = o.heir(qr, m.Volume, id); !needs(newest) {
+		if newest = o.heir(qr, cover, id); !needs(newest) {
 			return 0, set, false, o.seeks
 		}
 	}
-	set, shared = o.setOf(qr, newest), needs(o.foreignHeir(qr, m.Volume, newest))
+	set, shared = o.setOf(qr, newest), needs(o.foreignHeir(qr, cover, newest))
 	return newest, set, shared, o.seeks
 }
 
@@ -155,29 +155,29 @@ func (o *snapshotOwners) setOf(qr *querier, id uint64) SnapshotSet {
 	set, known := o.sets[id]
 	if !known {
 		if s, ok := qr.snapshot(id); ok {
-			set = SnapshotSet{Dir: s.Dir, Safety: strings.Contains(s.Schedule, "/")}
+			set = SnapshotSet{Dir: s.Dir, Safety: s.IsFull()}
 		}
 		o.sets[id], o.seeks = set, o.seeks+1
 	}
 	return set
 }
 
-// heir returns the snapshot that would inherit a volume's images from the snapshot id, or 0.
-func (o *snapshotOwners) heir(qr *querier, v cfs.VolumeID, id uint64) uint64 {
-	o.seeks += 2
-	return qr.newestIn(schema.Cover{Volume: v, Died: id})
+// heir returns the snapshot that would inherit images with a cover from the snapshot id, or 0.
+func (o *snapshotOwners) heir(qr *querier, c schema.Cover, id uint64) uint64 {
+	o.seeks, c.Died = o.seeks+2, id
+	return qr.newestIn(c)
 }
 
 // foreignHeir is like heir if the whole set of the snapshot id were deleted.
-func (o *snapshotOwners) foreignHeir(qr *querier, v cfs.VolumeID, id uint64) uint64 {
-	at := schema.Cover{Volume: v, Died: id}
+func (o *snapshotOwners) foreignHeir(qr *querier, at schema.Cover, id uint64) uint64 {
+	at.Died = id
 	heir, known := o.foreign[at]
 	if known {
 		return heir
 	}
 	heir = id
 	for i := 0; i < maxHeirs && heir != 0 && o.setOf(qr, heir) == o.setOf(qr, id); i++ {
-		heir = o.heir(qr, v, heir)
+		heir = o.heir(qr, at, heir)
 	}
 	if len(o.foreign) == maxForeign {
 		clear(o.foreign)

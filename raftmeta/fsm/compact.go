@@ -8,12 +8,12 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
-// Rewriting a window frees no stripe that a snapshot or a backup keeps. If such a stripe has many dead
-// bytes, compaction instead relocates each of its rows alone, so that the files and the snapshots go
-// on sharing the copy.
+// Rewriting a window frees no stripe that a snapshot or a backup keeps. If such a stripe has many
+// dead bytes, compaction instead relocates each of its rows alone, so that the files and the
+// snapshots go on sharing the copy.
 
-// retainedRatio replaces sparseRatio for a stripe that a backup retains. Both the stripe and its copy
-// take space until the backup is dropped, so the gain must exceed the size of the copy.
+// retainedRatio replaces sparseRatio for a stripe that a backup retains. Both the stripe and its
+// copy take space until the backup is dropped, so the gain must exceed the size of the copy.
 const retainedRatio = 100
 
 // mayCompact reports whether a stripe may need compaction, and whether a copy would be as safe.

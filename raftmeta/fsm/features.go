@@ -13,7 +13,7 @@ type features struct {
 	sharing    bool   // the level is cfs.LevelSharing or above
 	replay     bool   // the level is cfs.LevelReplay or above
 	delegates  bool   // the level is cfs.LevelDelegations or above
-	scratch    bool   // the level is cfs.LevelScratch or above
+	policies   bool   // the level is cfs.LevelPolicies or above
 	watermark  uint64 // see schema.Watermark
 	quotas     bool   // a volume has a quota
 	owners     bool   // a volume counts usage by owner
@@ -40,7 +40,7 @@ func (vw *view) features() *features {
 	}
 	f.loaded = true
 	level := vw.Level()
-	f.sharing, f.delegates, f.scratch = level >= cfs.LevelSharing, level >= cfs.LevelDelegations, level >= cfs.LevelScratch
+	f.sharing, f.delegates, f.policies = level >= cfs.LevelSharing, level >= cfs.LevelDelegations, level >= cfs.LevelPolicies
 	if f.volumes = level >= cfs.LevelVolumes; f.volumes {
 		f.quotas, f.backups, f.snapshot = vw.Counter(schema.Quotas) != 0, vw.Counter(schema.Backups) != 0, vw.Counter(schema.NewestSnapshot)
 		f.replicated, f.site = vw.config().Site()

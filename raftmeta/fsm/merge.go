@@ -114,6 +114,7 @@ func (mg *merger) mergeInto(n *schema.Inode) cfs.Kind {
 	}
 	if s.Permissions != nil {
 		mg.mergePermissions(n, s.Permissions, s.Force)
+		mg.changedPermissions(n)
 	}
 	if s.Permissions != nil || len(s.Xattrs) > 0 {
 		mg.absences.noteChange(n, schema.Perms)
@@ -215,7 +216,7 @@ func (mg *merger) mergeXattr(n *schema.Inode, x *repl.Xattr, force bool) cfs.Kin
 		return mg.dissolveVolume(n)
 	case volume:
 		mg.images.dying.ino = 0 // The inode's own record has its cover from here on.
-		return mg.createVolume(n)
+		return mg.createVolume(n, false)
 	case x.Removed:
 		mg.del(schema.XattrKey(n.Ino, x.Name))
 	default:

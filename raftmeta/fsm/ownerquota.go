@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
@@ -36,23 +37,48 @@ func (vw *view) countedBelow(v cfs.VolumeID) (next uint64) {
 	return next
 }
 
-// ownerRoom returns what the quotas of a user and a group leave in a volume.
-func (vw *view) ownerRoom(v cfs.VolumeID, uid, gid uint32) cfs.Room {
+// accounts returns the volumes whose user and group quotas apply to the files of v, the nearest
+// first.
+func (vw *view) accounts(v cfs.VolumeID) []cfs.VolumeID {
+	if v == 0 || !vw.features().policies {
+		return []cfs.VolumeID{v}
+	}
+	row, _ := txn.Load(&vw.View, schema.VolumeKey(v), schema.DecodeVolume)
+	return append([]cfs.VolumeID{v}, row.ChargedTo...)
+}
+
+// nearestAccount returns the first of the accounts of v that counts usage, or else v.
+func (vw *view) nearestAccount(v cfs.VolumeID) cfs.VolumeID {
+	for _, account := range vw.accounts(v) {
+		if vw.countedBelow(account) != 0 {
+			return account
+		}
+	}
+	return v
+}
+
+// ownerRoom returns what the quotas of users and groups leave them in a volume.
+func (vw *view) ownerRoom(v cfs.VolumeID, owners ...cfs.OwnerQuota) cfs.Room {
 	r := cfs.Room{Bytes: cfs.NoLimit, Inodes: cfs.NoLimit}
-	if vw.countedBelow(v) == 0 {
+	if !vw.features().owners {
 		return r
 	}
-	for _, o := range ownersOf(uid, gid) {
-		o = vw.ownerRow(v, o)
-		q := o.Effective(vw.ownerRow(v, cfs.OwnerQuota{Kind: o.Kind, ID: cfs.DefaultOwner}).Quota)
-		r.Bytes, r.Inodes = min(r.Bytes, left(q.Bytes, o.Bytes)), min(r.Inodes, left(q.Inodes, o.Inodes))
+	for _, account := range vw.accounts(v) {
+		if vw.countedBelow(account) == 0 {
+			continue
+		}
+		for _, o := range owners {
+			o = vw.ownerRow(account, o)
+			vw.limit(&r, o.Effective(vw.ownerRow(account, cfs.OwnerQuota{Kind: o.Kind, ID: cfs.DefaultOwner}).Quota), o.Bytes, o.Inodes)
+		}
 	}
 	return r
 }
 
 // roomFor returns what all quotas leave for the files of a user and a group in a volume.
 func (vw *view) roomFor(v cfs.VolumeID, uid, gid uint32) cfs.Room {
-	all, own := vw.room(v), vw.ownerRoom(v, uid, gid)
+	owners := ownersOf(uid, gid)
+	all, own := vw.room(v), vw.ownerRoom(v, owners[:]...)
 	return cfs.Room{Bytes: min(all.Bytes, own.Bytes), Inodes: min(all.Inodes, own.Inodes)}
 }
 
@@ -78,15 +104,26 @@ func (ot ownerTable) charge(n *schema.Inode) {
 	if w := &n.Was; n.Extended && w.Volume == n.Volume && w.UID == n.UID && w.GID == n.GID && w.Stored == n.Stored {
 		return
 	}
-	if ot.discharge(n); uint64(n.Ino) < ot.countedBelow(n.Volume) {
-		ot.add(n.Volume, n.UID, n.GID, n.Stored, 1)
-	}
+	ot.discharge(n)
+	ot.addFile(n.Ino, n.Volume, n.UID, n.GID, n.Stored, 1)
 }
 
 // discharge removes the stored state of an inode from the usage.
 func (ot ownerTable) discharge(n *schema.Inode) {
-	if w := &n.Was; n.Extended && uint64(n.Ino) < ot.countedBelow(w.Volume) {
-		ot.add(w.Volume, w.UID, w.GID, -w.Stored, ^uint64(0))
+	if w := &n.Was; n.Extended {
+		ot.addFile(n.Ino, w.Volume, w.UID, w.GID, -w.Stored, ^uint64(0))
+	}
+}
+
+// addFile is add for each account of a volume whose count has passed an inode.
+func (ot ownerTable) addFile(i cfs.Ino, v cfs.VolumeID, uid, gid uint32, bytes, inodes uint64) {
+	if !ot.features().owners {
+		return
+	}
+	for _, account := range ot.accounts(v) {
+		if uint64(i) < ot.countedBelow(account) {
+			ot.add(account, uid, gid, bytes, inodes)
+		}
 	}
 }
 
@@ -108,7 +145,7 @@ func (ot ownerTable) setQuota(op *cfs.Op) cfs.Kind {
 	}
 	ot.AddCounter(schema.OwnerVolumes, 1)
 	ot.forgetFeatures()
-	if ot.volume(root.Volume).Inodes == 1 {
+	if v := ot.volume(root.Volume); v.Inodes == 1 && !v.HasHeirs {
 		ot.count(root.Volume, []*schema.Inode{root}, schema.AllCounted)
 	} else {
 		ot.countFrom(root.Volume, cfs.RootIno)
@@ -119,15 +156,18 @@ func (ot ownerTable) setQuota(op *cfs.Op) cfs.Kind {
 // countFrom counts the next batch of inodes.
 func (ot ownerTable) countFrom(v cfs.VolumeID, from cfs.Ino) {
 	var found []*schema.Inode
-	next, looks := schema.AllCounted, 0
+	next, looks, heirs := schema.AllCounted, 0, ot.volume(v).HasHeirs
 	txn.Each(&ot.View, schema.InodeKey(from), []byte{schema.PrefixInode + 1}, schema.DecodeInode, func(_ []byte, n *schema.Inode) bool {
 		if looks++; looks > ownerBatch {
 			next = uint64(n.Ino)
-		} else if n.Extended && n.Volume == v {
+		} else if n.Extended && (n.Volume == v || heirs) {
 			found = append(found, n)
 		}
 		return looks <= ownerBatch
 	})
+	if heirs {
+		found = slices.DeleteFunc(found, func(n *schema.Inode) bool { return !slices.Contains(ot.accounts(n.Volume), v) })
+	}
 	ot.count(v, found, next)
 }
 
@@ -184,15 +224,19 @@ func (qr *querier) listOwners(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 	if k := qr.config().Upgraded(); k != cfs.KindOK || !ok {
 		return cmp.Or(k, cfs.Stale)
 	}
-	v, next := qr.volume(n.Volume), qr.countedBelow(n.Volume)
+	v, account := qr.volume(n.Volume), n.Volume
 	a.Volumes = []cfs.Volume{{ID: v.ID, Root: v.Root, State: v.State, Quota: v.Quota, Bytes: v.Bytes, Inodes: v.Inodes}}
+	if q.WithAttrs {
+		account = qr.nearestAccount(v.ID)
+	}
+	next := qr.countedBelow(account)
 	if next == 0 {
 		return cfs.KindOK
 	}
 	if next != schema.AllCounted {
 		a.Volumes[0].State = cfs.VolumeConverting
 	}
-	txn.Each(&qr.View, schema.OwnerKey(v.ID, q.Off), schema.CountedKey(v.ID+1), schema.DecodeOwner, func(_ []byte, o cfs.OwnerQuota) bool {
+	txn.Each(&qr.View, schema.OwnerKey(account, q.Off), schema.CountedKey(account+1), schema.DecodeOwner, func(_ []byte, o cfs.OwnerQuota) bool {
 		if a.More = len(a.OwnerQuotas) == listLimit(q.Limit); !a.More {
 			a.OwnerQuotas = append(a.OwnerQuotas, o)
 		}

@@ -14,10 +14,19 @@ func (vw *view) room(id cfs.VolumeID) cfs.Room {
 		return r
 	}
 	vw.lineage(id, func(v schema.Volume) bool {
-		r.Bytes, r.Inodes = min(r.Bytes, left(v.Quota.Bytes, v.Bytes)), min(r.Inodes, left(v.Quota.Inodes, v.Inodes))
+		vw.limit(&r, v.Quota, v.Bytes, v.Inodes)
 		return true
 	})
 	return r
+}
+
+// limit lowers r to what a quota leaves. One that is over its limit on bytes leaves no inodes
+// either, so that data which could not be refused stops the creation of files.
+func (vw *view) limit(r *cfs.Room, q cfs.Quota, bytes, inodes uint64) {
+	r.Bytes, r.Inodes = min(r.Bytes, left(q.Bytes, bytes)), min(r.Inodes, left(q.Inodes, inodes))
+	if q.Bytes != 0 && bytes > q.Bytes && vw.features().policies {
+		r.Inodes = 0
+	}
 }
 
 func left(quota, used uint64) uint64 {
@@ -54,6 +63,17 @@ func (t *tx) mayGrow(n *schema.Inode, op *cfs.Op) cfs.Kind {
 	return cfs.KindOK
 }
 
+// mayChangeGroup checks the quotas of the group that an operation gives n to.
+func (t *tx) mayChangeGroup(n *schema.Inode, op *cfs.Op) cfs.Kind {
+	if !op.CheckQuota || op.Mask&cfs.SetGID == 0 || op.Attr.GID == n.GID || !t.features().policies {
+		return cfs.KindOK
+	}
+	if r := t.ownerRoom(n.Volume, cfs.OwnerQuota{Kind: cfs.OwnerGroup, ID: op.Attr.GID}); r.Inodes == 0 || r.Bytes < n.Stored {
+		return cfs.QuotaExceeded
+	}
+	return cfs.KindOK
+}
+
 // linkIn checks that n may get a name in the volume of dir, and relabels it if necessary. A file
 // stays in the volumes that have a name of it. Its first name may be in any volume that has room.
 func (t *tx) linkIn(n, dir *schema.Inode, queued bool) cfs.Kind {
@@ -81,7 +101,8 @@ func (t *tx) fitsIn(n *schema.Inode, to cfs.VolumeID) bool {
 		fits = t.contains(v.ID, n.Volume) || left(v.Quota.Inodes, v.Inodes) > 0 && left(v.Quota.Bytes, v.Bytes) >= n.Stored
 		return fits
 	})
-	r := t.ownerRoom(to, n.UID, n.GID)
+	owners := ownersOf(n.UID, n.GID)
+	r := t.ownerRoom(to, owners[:]...)
 	return fits && r.Inodes > 0 && r.Bytes >= n.Stored
 }
 

@@ -136,8 +136,8 @@ func (qr *querier) rowsIn(selects func(*cfs.Extent) bool, q *cfs.Query, a *cfs.A
 }
 
 // affordable drops the rows for whose stripes there is no space. A copy takes spare space unless it
-// exists already, or moving these rows frees the old stripe. A stripe that a backup retains is copied
-// only in the groups that evenIfRetained accepts.
+// exists already, or moving these rows frees the old stripe. A stripe that a backup retains is
+// copied only in the groups that evenIfRetained accepts.
 func (qr *querier) affordable(rows []cfs.ExtentRow, spare *uint64, evenIfRetained func(cfs.PGID) bool) []cfs.ExtentRow {
 	refs := map[cfs.StripeRef]uint32{}
 	for i := range rows {
@@ -304,7 +304,7 @@ func (t *tx) relocatePart(op *cfs.Op) cfs.Kind {
 	want := &op.Expect[0]
 	r, key := &relocation{schema.RefOf(want), want.StripeLen, op.Extents}, schema.ExtentKey(op.Ino, op.Flags, want.End())
 	t.stripes.claim(op.Extents, op.Attr.Volume)
-	if old := *want; t.features().scratch {
+	if old := *want; t.features().policies {
 		old.Off = uint64(old.StripeOff)
 		t.stripes.inheritOrigins(op.Extents, []cfs.Extent{old})
 	}

@@ -39,9 +39,17 @@ func (s *Scope) VolumeMode(id cfs.VolumeID) (mode cfs.GrantMode, listed bool) {
 		if id == 0 || mode == cfs.GrantReadWrite {
 			return mode, listed
 		}
-		v, _ := txn.Load(&s.vw.View, schema.VolumeKey(id), schema.DecodeVolume)
-		id = v.Parent
+		id = s.vw.parentOf(id)
 	}
+}
+
+// parentOf returns the parent of a volume, also of a deleted one, or 0 if that is unknown.
+func (vw *view) parentOf(id cfs.VolumeID) cfs.VolumeID {
+	if v, ok := txn.Load(&vw.View, schema.VolumeKey(id), schema.DecodeVolume); ok {
+		return v.Parent
+	}
+	parent, _ := txn.Load(&vw.View, schema.FormerVolumeKey(id), schema.DecodeID)
+	return cfs.VolumeID(parent)
 }
 
 func (s *Scope) covers(id cfs.VolumeID) bool {
@@ -117,6 +125,8 @@ func (s *Scope) ConfineQuery(q *cfs.Query) {
 		q.Ino = s.Confine(q.Ino, cfs.GrantClosing)
 	case q.Kind == cfs.QuerySnapshots:
 		q.Ino = cmp.Or(q.Ino, NoIno)
+	case q.Kind == cfs.QueryOwnerQuotas:
+		q.WithAttrs = false // The volumes above have other teams' usage.
 	case q.Kind == cfs.QueryStatfs:
 		q.Ino = q.Ino.Live()
 	}

@@ -5,8 +5,8 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
-// The snapshots of the directories above a scratch volume do not preserve its rows, and show its root
-// as an empty directory. Full snapshots, which replication takes, are the exception.
+// The snapshots of the directories above a scratch volume do not preserve its rows, and show its
+// root as an empty directory. Full snapshots, which replication takes, are the exception.
 
 // makeScratch turns an empty volume into a scratch volume. n is its root.
 func (t *tx) makeScratch(n *schema.Inode, v *schema.Volume) cfs.Kind {
@@ -22,6 +22,20 @@ func (t *tx) makeScratch(n *schema.Inode, v *schema.Volume) cfs.Kind {
 	v.ScratchSince, n.Scratch, n.IsShared = t.Index, true, true
 	t.putInode(n)
 	return cfs.KindOK
+}
+
+// scratchSince returns when the nearest scratch volume began that a row of a volume was born in, or
+// 0.
+func (vw *view) scratchSince(id cfs.VolumeID, born uint64) (since uint64) {
+	if _, exists := vw.Get(schema.VolumeKey(id)); exists && id != 0 {
+		vw.lineage(id, func(v schema.Volume) bool {
+			if v.ScratchSince <= born {
+				since = v.ScratchSince
+			}
+			return since == 0
+		})
+	}
+	return since
 }
 
 // coveredBy reports whether every snapshot that covers the inodes of outer also covers those of

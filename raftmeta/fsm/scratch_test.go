@@ -15,7 +15,7 @@ type scratchTest struct {
 
 func newScratchTest(t *testing.T) *scratchTest {
 	h, s := newVolumesHarness(t)
-	h.do(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelScratch})
+	h.do(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelPolicies})
 	return &scratchTest{h, s, h.mkdir(s, cfs.RootIno, "dir")}
 }
 

@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"strings"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -77,7 +76,7 @@ func (t *tx) createSnapshot(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	t.putVolume(&v)
 	t.AddCounter(schema.Snapshots, 1)
 	t.SetCounter(schema.NewestSnapshot, s.ID)
-	if s.IsFull() && t.features().scratch {
+	if s.IsFull() && t.features().policies {
 		t.SetCounter(schema.NewestFull, s.ID)
 	}
 	t.forgetFeatures()
@@ -243,12 +242,9 @@ func (qr *querier) listSchedules(q *cfs.Query, a *cfs.Answer) {
 // UncoveredPath returns the path for which a schedule was set, if its directory has been renamed
 // and another one without such a schedule has that path now. Otherwise it returns "".
 func UncoveredPath(r Reader, s cfs.Schedule) (string, error) {
-	t, dir := inspect(r), cfs.RootIno
+	t := inspect(r)
 	set, _ := txn.Load(&t.View, schema.ScheduleKey(s.Dir, s.Name), schema.DecodeSchedule)
-	for name := range strings.FieldsFuncSeq(set.Path, func(r rune) bool { return r == '/' }) {
-		entry, _ := txn.Load(&t.View, schema.DirentKey(dir, name), schema.DecodeDirent)
-		dir = entry.Ino
-	}
+	dir := t.inodeAt(set.Path)
 	if _, covered := t.Get(schema.ScheduleKey(dir, s.Name)); covered || dir == 0 {
 		return "", t.Err()
 	}

@@ -26,7 +26,7 @@ func TestVolumeModel(t *testing.T) {
 			h, s := newVolumesHarness(t)
 			v := &volumeRun{moments: &moments{harness: h, rng: rand.New(rand.NewPCG(seed, 1)), origins: map[cfs.StripeID]cfs.Extent{}}, sess: s}
 			if v.scratch = seed%2 == 0; v.scratch {
-				h.do(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelScratch})
+				h.do(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelPolicies})
 			}
 			for range *flagSteps {
 				v.step()

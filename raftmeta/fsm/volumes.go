@@ -20,7 +20,9 @@ func (vw *view) volume(id cfs.VolumeID) schema.Volume {
 // counts an inode, which keeps the ones above it too.
 func (t *tx) putVolume(v *schema.Volume) {
 	if v.State >= cfs.VolumeRemoving && v.Inodes == 0 {
-		t.del(schema.VolumeKey(v.ID))
+		if t.del(schema.VolumeKey(v.ID)); t.features().policies && v.Parent != 0 {
+			t.set(schema.FormerVolumeKey(v.ID), schema.EncodeID(uint64(v.Parent)))
+		}
 		return
 	}
 	t.set(schema.VolumeKey(v.ID), t.Encode().Volume(v))
@@ -103,7 +105,7 @@ func (t *tx) setVolume(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	switch {
 	case k != cfs.KindOK:
 	case op.Exclusive:
-		k = t.createVolume(n)
+		k = t.createVolume(n, op.Flags&cfs.VolumeInherits != 0 && t.features().policies)
 	case !n.IsVolumeRoot:
 		k = cfs.NotFound
 	}
@@ -111,7 +113,7 @@ func (t *tx) setVolume(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return k
 	}
 	v := t.volume(n.Volume)
-	if op.Flags&cfs.VolumeScratch != 0 && t.features().scratch {
+	if op.Flags&cfs.VolumeScratch != 0 && t.features().policies {
 		if k := t.makeScratch(n, &v); k != cfs.KindOK {
 			return k
 		}
@@ -134,7 +136,7 @@ func (t *tx) setQuota(v *schema.Volume, q cfs.Quota) {
 	t.forgetFeatures()
 }
 
-func (t *tx) createVolume(n *schema.Inode) cfs.Kind {
+func (t *tx) createVolume(n *schema.Inode, inherits bool) cfs.Kind {
 	above := 0
 	t.lineage(n.Volume, func(schema.Volume) bool {
 		above++
@@ -155,6 +157,11 @@ func (t *tx) createVolume(n *schema.Inode) cfs.Kind {
 	v := schema.Volume{ID: cfs.VolumeID(t.AddCounter(schema.LastVolume, 1)), Parent: n.Volume, Root: n.Ino, State: cfs.VolumeReady}
 	if !empty {
 		v.State = cfs.VolumeConverting
+	}
+	if inherits {
+		parent := t.volume(n.Volume)
+		parent.HasHeirs, v.ChargedTo = true, t.accounts(parent.ID)
+		t.putVolume(&parent)
 	}
 	t.putVolume(&v)
 	n.IsVolumeRoot, n.Volume = true, v.ID

@@ -8,8 +8,8 @@ import (
 	"github.com/claudefs/claudefs/internal/rowpack"
 )
 
-// compact copies rows out of sparse stripes that snapshots or backups keep in place. It fails only if
-// the cluster is full.
+// compact copies rows out of sparse stripes that snapshots or backups keep in place. It fails only
+// if the cluster is full.
 func (r *Worker) compact(ctx context.Context, rows []cfs.MixedRow) error {
 	if len(rows) == 0 {
 		return nil

@@ -11,6 +11,6 @@
 // Small files that are left in a sparse shared stripe are packed together again.
 //
 // A stripe that snapshots or clones share is relocated instead: it is copied once, and every
-// reference is pointed at the copy. If a snapshot or a backup keeps a sparse stripe, it is compacted:
-// its rows are relocated one by one into new packs.
+// reference is pointed at the copy. If a snapshot or a backup keeps a sparse stripe, it is
+// compacted: its rows are relocated one by one into new packs.
 package restripe

@@ -176,8 +176,8 @@ func (p *relocator) copy(ctx context.Context, s *session.Session, row cfs.Extent
 	return p.copyExtents(ctx, s, []cfs.Extent{whole}, whole.Len)
 }
 
-// copyExtents writes the bytes of extents as new stripes. After an error, the result lists the pieces
-// that were already written.
+// copyExtents writes the bytes of extents as new stripes. After an error, the result lists the
+// pieces that were already written.
 func (r *Worker) copyExtents(ctx context.Context, s *session.Session, extents []cfs.Extent, size uint64) (to stripeCopy, err error) {
 	if size > maxBuffer {
 		return to, cfs.Errorf("relocate", cfs.BadRequest, "stripe %v has an invalid length of %d", extents[0].Stripe, size)

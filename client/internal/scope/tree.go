@@ -27,10 +27,12 @@ type Tree struct {
 	changedNS int64
 	entries   map[cfs.Ino][]cfs.Dirent // of each stand-in, by name
 	links     map[cfs.Ino]cfs.Link     // of the stand-ins and the volumes' roots
+	// permissions are those of the real directories. Other stand-ins are open to all users.
+	permissions map[cfs.Ino]cfs.AncestorPermissions
 }
 
 // NewTree returns the tree of a grant, or nil if that has the root directory.
-func NewTree(g *cfs.Grant) *Tree {
+func NewTree(g *cfs.Grant, ancestors ...cfs.AncestorPermissions) *Tree {
 	t := &Tree{changedNS: g.ChangedNS, entries: map[cfs.Ino][]cfs.Dirent{cfs.RootIno: nil}, links: map[cfs.Ino]cfs.Link{}}
 	volumes := slices.DeleteFunc(slices.Clone(g.Volumes), func(v cfs.GrantVolume) bool { return v.Mode == cfs.GrantNone })
 	slices.SortStableFunc(volumes, func(a, b cfs.GrantVolume) int { return cmp.Compare(a.Path, b.Path) })
@@ -40,7 +42,21 @@ func NewTree(g *cfs.Grant) *Tree {
 		}
 		t.add(v.Path, v.Root)
 	}
+	t.permissions = map[cfs.Ino]cfs.AncestorPermissions{}
+	for _, p := range ancestors {
+		t.permissions[standIn(p.Path)] = p
+	}
 	return t
+}
+
+// standIn returns the inode number of the stand-in at a path.
+func standIn(name string) cfs.Ino {
+	if name == "/" {
+		return cfs.RootIno
+	}
+	h := fnv.New64a()
+	h.Write([]byte(name))
+	return cfs.MakeIno(0, partition, h.Sum64()>>17)
 }
 
 // add links an inode at a path, or a stand-in if i is 0. It returns what has the path, or 0 if the
@@ -56,9 +72,7 @@ func (t *Tree) add(name string, i cfs.Ino) cfs.Ino {
 	case found:
 		return t.entries[dir][at].Ino
 	case i == 0:
-		h := fnv.New64a()
-		h.Write([]byte(name))
-		i = cfs.MakeIno(0, partition, h.Sum64()>>17)
+		i = standIn(name)
 		t.entries[i] = nil
 		fallthrough
 	default:
@@ -104,8 +118,12 @@ func (t *Tree) Check(ops []cfs.Op) error {
 
 func (t *Tree) attr(i cfs.Ino) cfs.Attr {
 	ns := t.changedNS
+	p, ok := t.permissions[i]
+	if !ok {
+		p.Mode = 0o755
+	}
 	return cfs.Attr{
-		Ino: i, Mode: cfs.ModeDir | 0o755, Nlink: 2 + uint32(len(t.entries[i])), Size: cfs.BlockSize,
+		Ino: i, Mode: cfs.ModeDir | p.Mode, UID: p.UID, GID: p.GID, Nlink: 2 + uint32(len(t.entries[i])), Size: cfs.BlockSize,
 		Gen: uint64(ns), AtimeNS: ns, MtimeNS: ns, CtimeNS: ns,
 	}
 }
@@ -135,7 +153,15 @@ func (t *Tree) Query(ctx context.Context, q *cfs.Query, send Query) (*cfs.Answer
 	case cfs.QueryLookupFold:
 		a.Kind = cfs.Unsupported
 	case cfs.QueryGetXattr:
-		a.Kind = cfs.NoAttr
+		if acl := t.permissions[i].ACL; acl != "" && q.Name == cfs.XattrACLAccess {
+			a.Value = []byte(acl)
+		} else {
+			a.Kind = cfs.NoAttr
+		}
+	case cfs.QueryListXattr:
+		if t.permissions[i].ACL != "" {
+			a.Names = []string{cfs.XattrACLAccess}
+		}
 	case cfs.QueryReadlink:
 		a.Kind = cfs.Invalid
 	}

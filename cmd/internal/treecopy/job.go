@@ -89,7 +89,8 @@ type Result struct {
 	Deleted       uint64   `json:"deleted"`
 	Kept          uint64   `json:"kept"`       // they differ from the source, and were left alone
 	KeptPaths     []string `json:"kept_paths"` // the first few of those
-	// LeftOut lists the scratch volumes whose files the source lacks, and which the job has not touched.
+	// LeftOut lists the scratch volumes whose files the source lacks, and which the job has not
+	// touched.
 	LeftOut []string `json:"left_out"`
 }
 

@@ -54,7 +54,7 @@ func CheckLevel(c *cfs.Command, level cfs.Level) error {
 			need = max(need, cfs.LevelDelegations)
 		}
 		if op.Kind == cfs.OpSetVolume && op.Flags != 0 || op.Attr.Scratch || op.Attr.LeftOut {
-			need = max(need, cfs.LevelScratch)
+			need = max(need, cfs.LevelPolicies)
 		}
 		if need > level {
 			return cfs.Errorf(op.Kind.String(), cfs.Unsupported,

@@ -80,7 +80,7 @@ func (s *Service) create(ctx context.Context, g *cfs.Grant) error {
 	if err := checkLimit(g.Limit); err != nil {
 		return err
 	}
-	if err := s.prepare(ctx, g, nil); err != nil {
+	if err := s.prepare(ctx, g, nil, s.log.Map().Level >= cfs.LevelPolicies); err != nil {
 		return err
 	}
 	return s.store(ctx, g)
@@ -96,7 +96,7 @@ func (s *Service) change(ctx context.Context, old, want *cfs.Grant) (string, err
 		return text, s.store(ctx, &next)
 	}
 	next.Volumes = want.Volumes
-	if err := s.prepare(ctx, &next, old.Volumes); err != nil {
+	if err := s.prepare(ctx, &next, old.Volumes, old.Ancestors != nil); err != nil {
 		return "", err
 	}
 	next.Volumes = slices.Concat(next.Volumes, lostEarlier(old.Volumes, next.Volumes))
@@ -109,7 +109,7 @@ func (s *Service) change(ctx context.Context, old, want *cfs.Grant) (string, err
 	})
 	if err == nil && len(lost) > 0 {
 		var warning string
-		warning, err = s.closeVolumes(ctx, &next, lost, narrowGrace)
+		warning, err = s.closeVolumes(ctx, &next, lost, old.Ancestors, narrowGrace)
 		next.Volumes, next.Generation, text = append(next.Volumes, atMost(lost, cfs.GrantNone)...), next.Generation+1, text+warning
 	}
 	if err == nil {
@@ -141,9 +141,9 @@ func atMost(volumes []cfs.GrantVolume, mode cfs.GrantMode) []cfs.GrantVolume {
 
 // closeVolumes stores g together with the volumes that it is about to lose, and lets its clients
 // commit what they have accepted for those. It returns a warning if some have not.
-func (s *Service) closeVolumes(ctx context.Context, g *cfs.Grant, lost []cfs.GrantVolume, grace time.Duration) (string, error) {
+func (s *Service) closeVolumes(ctx context.Context, g *cfs.Grant, lost []cfs.GrantVolume, above []cfs.GrantAncestor, grace time.Duration) (string, error) {
 	closing := *g
-	closing.Volumes = slices.Concat(g.Volumes, atMost(lost, cfs.GrantClosing))
+	closing.Volumes, closing.Ancestors = slices.Concat(g.Volumes, atMost(lost, cfs.GrantClosing)), withFormer(g.Ancestors, above)
 	err := s.store(ctx, &closing)
 	if g.ChangedNS = closing.ChangedNS; err == nil && !s.sync(ctx, g.ID, grace) {
 		return fmt.Sprintf("; warning: some clients did not commit within %v, and keep those writes in their recovery directories", grace), nil
@@ -178,7 +178,7 @@ func (s *Service) store(ctx context.Context, g *cfs.Grant) error {
 func (s *Service) remove(ctx context.Context, g *cfs.Grant) (string, error) {
 	lost := g.Volumes
 	g.Volumes = nil
-	warning, _ := s.closeVolumes(ctx, g, lost, removeGrace) // Nothing may prevent the removal.
+	warning, _ := s.closeVolumes(ctx, g, lost, nil, removeGrace) // Nothing may prevent the removal.
 	if err := control.CommitAs(ctx, s.log, "grant remove", cfs.Op{Kind: cfs.OpSetGrant, Index: uint64(g.ID)}); err != nil {
 		return "", err
 	}

@@ -39,7 +39,11 @@ func inScope(log control.Log, g *cfs.Grant, fn func(*fsm.Scope)) error {
 func (g *Gate) Describe(m *cfs.Map) (err error) {
 	version := m.Volumes.Version
 	m.Confinement, err = g.confinement.get(version, func() (*cfs.Confinement, error) {
-		c := &cfs.Confinement{Grant: g.grant}
+		ancestors, err := control.Read(g.log, func(r fsm.Reader) ([]cfs.AncestorPermissions, error) { return fsm.ReadAncestors(r, &g.grant) })
+		if err != nil {
+			return nil, err
+		}
+		c := &cfs.Confinement{Grant: g.grant, Ancestors: ancestors}
 		if !slices.ContainsFunc(g.grant.Volumes, func(v cfs.GrantVolume) bool { return v.Mode != cfs.GrantReadWrite }) {
 			return c, nil
 		}

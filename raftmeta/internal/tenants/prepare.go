@@ -24,9 +24,14 @@ const (
 
 // prepare makes the directories of a grant fit for it, and fills in their volumes. It makes all
 // checks before the first change. The grant already has the volumes in had.
-func (s *Service) prepare(ctx context.Context, g *cfs.Grant, had []cfs.GrantVolume) error {
+func (s *Service) prepare(ctx context.Context, g *cfs.Grant, had []cfs.GrantVolume, withAncestors bool) (err error) {
 	if err := checkPaths(g.Volumes); err != nil {
 		return err
+	}
+	if withAncestors {
+		if g.Ancestors, err = s.ancestorsOf(g.Volumes); err != nil {
+			return err
+		}
 	}
 	var added []*cfs.GrantVolume
 	for i := range g.Volumes {
@@ -149,7 +154,11 @@ func (s *Service) convert(ctx context.Context, v *cfs.GrantVolume) error {
 			v.Volume = a.Volumes[0].ID
 			return nil
 		}
-		switch reply, err := s.log.Propose(ctx, cfs.Op{Kind: cfs.OpSetVolume, Ino: v.Root, Exclusive: true}); {
+		op := cfs.Op{Kind: cfs.OpSetVolume, Ino: v.Root, Exclusive: true}
+		if s.log.Map().Level >= cfs.LevelPolicies {
+			op.Flags = cfs.VolumeInherits
+		}
+		switch reply, err := s.log.Propose(ctx, op); {
 		case err != nil:
 			return err
 		case reply.Kind != cfs.KindOK && reply.Kind != cfs.Busy && reply.Kind != cfs.Exists:

@@ -35,6 +35,7 @@ type Service struct {
 	shares  shares
 
 	fullOwners control.ScanCache[map[cfs.VolumeID]int]
+	faults     control.ScanCache[[]cfs.GrantFault]
 }
 
 // New returns a service.

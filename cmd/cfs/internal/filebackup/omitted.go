@@ -25,7 +25,7 @@ type omitted struct {
 	Version  int           `json:"version"`
 	Excluded []escaped     `json:"excluded,omitempty"` // the patterns
 	Skipped  []skippedFile `json:"skipped,omitempty"`
-	Scratch  []escaped     `json:"scratch,omitempty"` // volumes, which the backup has as empty directories
+	Scratch  []escaped     `json:"scratch,omitempty"` // volumes, saved as empty directories
 }
 
 // skippedFile is a name that a backup has left out without an exclusion.

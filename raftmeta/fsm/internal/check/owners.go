@@ -8,19 +8,25 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
-// countOwners adds an inode to the usage of its user and group, if its volume has counted it.
+// countOwners adds an inode to the usage of its user and group, in each volume that has counted it.
 func (c *checker) countOwners(n *schema.Inode) {
 	if c.counters[schema.OwnerVolumes] == 0 {
 		return
 	}
-	if next, _ := lookup(c, schema.CountedKey(n.Volume), schema.DecodeID); uint64(n.Ino) >= next {
-		return
+	v, _ := lookup(c, schema.VolumeKey(n.Volume), schema.DecodeVolume)
+	for _, account := range append(v.ChargedTo, n.Volume) {
+		if next, _ := lookup(c, schema.CountedKey(account), schema.DecodeID); uint64(n.Ino) < next {
+			c.countOwnersIn(account, n)
+		}
 	}
+}
+
+func (c *checker) countOwnersIn(account cfs.VolumeID, n *schema.Inode) {
 	if c.ownerCounts == nil {
 		c.ownerCounts = map[string]volumeCount{}
 	}
 	for _, o := range []cfs.OwnerQuota{{Kind: cfs.OwnerUser, ID: n.UID}, {Kind: cfs.OwnerGroup, ID: n.GID}} {
-		key := string(schema.OwnerKey(n.Volume, o.Position()))
+		key := string(schema.OwnerKey(account, o.Position()))
 		c.ownerCounts[key] = volumeCount{bytes: c.ownerCounts[key].bytes + n.Stored, inodes: c.ownerCounts[key].inodes + 1}
 	}
 }

@@ -36,7 +36,7 @@ func (ed Editor) setGrant(op *cfs.Op) cfs.Kind {
 		return ed.removeGrant(cfs.GrantID(op.Index))
 	}
 	g, ok := schema.DecodeGrant(op.Value)
-	if !ok || ed.Level() < cfs.LevelTenants {
+	if !ok || ed.Level() < cfs.LevelTenants || g.Ancestors != nil && ed.Level() < cfs.LevelPolicies {
 		return cfs.Invalid
 	}
 	switch all, old := ed.Grants(0, cfs.MaxGrants), ed.Grant(g.ID); {
@@ -49,6 +49,9 @@ func (ed Editor) setGrant(op *cfs.Op) cfs.Kind {
 	}
 	g.ChangedNS = max(g.ChangedNS+1, ed.Now)
 	ed.Put(schema.GrantKey(g.ID), schema.EncodeGrant(g))
+	for _, a := range g.Ancestors {
+		ed.Put(schema.AncestorKey(a.Ino), []byte{schema.RecordVersion})
+	}
 	ed.changeAccess()
 	return cfs.KindOK
 }

@@ -26,6 +26,9 @@ const (
 	IdentityRevoked   = 'r'
 	IdentityToken     = 't'
 	IdentityUnlisted  = 'u'
+
+	identityAncestor     = 'p'
+	identityFormerVolume = 'v'
 )
 
 // CAKey returns the key of the cluster's CA.

@@ -131,8 +131,9 @@ const (
 )
 
 // Cover says which snapshots may contain a row: those of a volume, or of one above it, that were
-// taken at or after born and before died. Of those above a volume that was a scratch volume at born,
-// it has only the full ones. It may include snapshots that lack the row. The zero cover is empty.
+// taken at or after born and before died. Of those above a volume that was a scratch volume at
+// born, it has only the full ones. It may include snapshots that lack the row. The zero cover is
+// empty.
 type Cover struct {
 	Volume     cfs.VolumeID
 	Born, Died uint64

@@ -165,6 +165,10 @@ func validIdentity(k, v []byte) bool {
 	case IdentityGrant:
 		g, ok := DecodeGrant(v)
 		return ok && bytes.Equal(k, GrantKey(g.ID))
+	case identityAncestor:
+		return len(k) == 10 && empty(k, v)
+	case identityFormerVolume:
+		return len(k) == 10 && succeeded(DecodeID(v))
 	case identityLimit:
 		return cfs.ValidKey(id) && succeeded(DecodeLimit(v))
 	case IdentityEnrolled:

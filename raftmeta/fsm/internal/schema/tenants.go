@@ -38,6 +38,12 @@ func EncodeGrant(g *cfs.Grant) []byte {
 		e.u8(uint8(v.Mode))
 		e.bytes([]byte(v.Path))
 	}
+	for _, a := range g.Ancestors {
+		e.u32(0)
+		e.u64(uint64(a.Ino))
+		e.u8(uint8(ancestorMode))
+		e.bytes([]byte(a.Path))
+	}
 	return e.b
 }
 
@@ -48,12 +54,28 @@ func DecodeGrant(b []byte) (*cfs.Grant, bool) {
 		ID: cfs.GrantID(d.u64()), Name: string(d.bytes()), Generation: d.u64(), ChangedNS: int64(d.u64()),
 		Limit: cfs.RateLimit{Ops: d.u64(), Bytes: d.u64()},
 	}
-	for len(d.b) > 0 && !d.bad && len(g.Volumes) < maxGrantEntries {
+	for len(d.b) > 0 && !d.bad {
 		v := cfs.GrantVolume{Volume: cfs.VolumeID(d.u32()), Root: cfs.Ino(d.u64()), Mode: cfs.GrantMode(d.u8()), Path: string(d.bytes())}
-		g.Volumes, d.bad = append(g.Volumes, v), d.bad || v.Mode > cfs.GrantReadWrite || len(v.Path) > cfs.MaxGrantPath
+		if v.Mode == ancestorMode && v.Volume == 0 {
+			g.Ancestors = append(g.Ancestors, cfs.GrantAncestor{Path: v.Path, Ino: v.Root})
+		} else {
+			g.Volumes, d.bad = append(g.Volumes, v), d.bad || v.Mode > cfs.GrantReadWrite || g.Ancestors != nil
+		}
+		d.bad = d.bad || len(v.Path) > cfs.MaxGrantPath || len(g.Volumes) > maxGrantEntries || len(g.Ancestors) > maxGrantAncestors
 	}
 	return g, d.ok() && g.ID != 0 && cfs.ValidName(g.Name)
 }
+
+const (
+	// ancestorMode marks an entry of a grant's record as one of its Ancestors.
+	ancestorMode cfs.GrantMode = 0xff
+	// maxGrantAncestors has room for those of the paths that a grant is about to lose.
+	maxGrantAncestors = 2 * cfs.MaxGrantAncestors
+)
+
+// AncestorKey returns the key of a row that marks a directory as the ancestor of a grant, now or
+// earlier.
+func AncestorKey(dir cfs.Ino) []byte { return SubKey(PrefixIdentity, identityAncestor, uint64(dir)) }
 
 // LimitKey returns the key of a client's rate limit.
 func LimitKey(key string) []byte { return append([]byte{PrefixIdentity, identityLimit}, key...) }

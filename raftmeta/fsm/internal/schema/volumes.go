@@ -20,6 +20,10 @@ type Volume struct {
 	Snapshots     uint32
 	Newest        uint64 // of those snapshots, or 0
 	ScratchSince  uint64 // see cfs.Volume
+	// ChargedTo lists other volumes whose user and group quotas count its files, the nearest first.
+	// HasHeirs is set once a volume is in such a list.
+	ChargedTo []cfs.VolumeID
+	HasHeirs  bool
 }
 
 // VolumeKey returns the key of a volume.
@@ -41,8 +45,12 @@ func (e *Encoder) Volume(v *Volume) []byte {
 	e.u64(v.Inodes)
 	e.u32(v.Snapshots)
 	e.u64(v.Newest)
-	if v.ScratchSince != 0 {
+	if v.ScratchSince != 0 || v.HasHeirs || len(v.ChargedTo) > 0 {
 		e.u64(v.ScratchSince)
+		e.u8(FlagIf(v.HasHeirs, 1))
+		for _, id := range v.ChargedTo {
+			e.u32(uint32(id))
+		}
 	}
 	return e.b
 }
@@ -56,9 +64,19 @@ func DecodeVolume(b []byte) (Volume, bool) {
 	}
 	if len(d.b) > 0 {
 		v.ScratchSince = d.u64()
-		d.bad = d.bad || v.ScratchSince == 0
+		flags := d.u8()
+		for v.HasHeirs = flags == 1; len(d.b) > 0 && !d.bad; {
+			v.ChargedTo = append(v.ChargedTo, cfs.VolumeID(d.u32()))
+		}
+		d.bad = d.bad || flags > 1 || v.ScratchSince == 0 && flags == 0 && v.ChargedTo == nil
 	}
 	return v, d.ok() && v.State >= cfs.VolumeReady && v.State <= VolumeRemoved
+}
+
+// FormerVolumeKey returns the key of the last parent of a deleted volume. Stripes may still name
+// it.
+func FormerVolumeKey(id cfs.VolumeID) []byte {
+	return SubKey(PrefixIdentity, identityFormerVolume, uint64(id))
 }
 
 // WalkKey returns the key of a directory that awaits relabelling.
