@@ -137,6 +137,7 @@ func (v *survey) runChecks() Health {
 	h.limit("vanished services", func() { h.checkVanished(v.vanished()) })
 	h.checkQuotas(v)
 	h.checkGrants(v)
+	h.checkTokens(v)
 	h.limit("journal consumers", func() { h.checkJournal(v) })
 	h.limit("backups", func() { h.checkBackups(v) })
 	h.checkReplication(v)

@@ -1,8 +1,13 @@
 package admin
 
 import (
+	"fmt"
+	"time"
+
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/healthcheck"
+	"github.com/claudefs/claudefs/internal/printable"
+	"github.com/claudefs/claudefs/internal/units"
 )
 
 // checkGrants warns of granted paths that differ from those paths on other clients.
@@ -28,5 +33,20 @@ func (h *Health) checkGrants(v *survey) {
 	}
 	if total := int(v.Reply.GetGrantFaultCount()); total > len(faults) {
 		h.report(code, "grants have %d such warnings, and only the first %d are shown", total, len(faults))
+	}
+}
+
+// checkTokens warns of the reusable tokens that are ending.
+func (h *Health) checkTokens(v *survey) {
+	for _, t := range v.Reply.GetEndingTokens() {
+		name := printable.Escape(string(t.Id))
+		if len(t.Label) > 0 {
+			name += fmt.Sprintf(" (%q)", t.Label)
+		}
+		state := fmt.Sprintf("has %s left until %s", units.Count(uint64(t.UsesLeft), "use"), time.Unix(0, t.ExpiresNs).UTC().Format(time.RFC3339))
+		if t.UsesLeft == 0 || t.ExpiresNs <= time.Now().UnixNano() {
+			state = "is used up or has expired, so new machines are refused"
+		}
+		h.report(healthcheck.TokenEnding, "token %s %s", name, state).Summary = "a reusable token is ending"
 	}
 }

@@ -45,7 +45,7 @@ type Grant struct {
 	Volumes    []GrantVolume
 	Limit      RateLimit // for all its clients together
 	// Ancestors are the directories above the volumes, whose permissions bind its clients. A grant
-	// from below LevelPolicies has none. They are not sent to clients.
+	// from below LevelPolicies has none.
 	Ancestors []GrantAncestor
 }
 

@@ -78,6 +78,7 @@ type Enrolled struct {
 	Name  string // of the machine, as it called itself
 	AtNS  int64
 	Grant GrantID
+	Token string // its ID, from LevelPolicies on
 }
 
 // KeyDigits is the length of a key's id: the first 16 bytes of the SHA-256 of the public key

@@ -73,17 +73,21 @@ func TestEnsureUsesTheTokenOnlyIfNeeded(t *testing.T) {
 		store *pki.Store
 		used  int32
 	}{
-		"none":                 {empty, 1},
-		"a good one":           {pkitest.Signed(t, &ca, who, now, time.Hour), 0},
-		"an expired one":       {pkitest.Signed(t, &ca, who, now.Add(-2*time.Hour), time.Hour), 1},
-		"another authority's":  {pkitest.Signed(t, &foreign, who, now, time.Hour), 1},
-		"that of another node": {pkitest.Signed(t, &ca, cfs.Principal{ClusterID: "lab", Role: cfs.RoleStorage, Node: 7}, now, time.Hour), 1},
+		"none":                {empty, 1},
+		"a good one":          {pkitest.Signed(t, &ca, who, now, time.Hour), 0},
+		"an expired one":      {pkitest.Signed(t, &ca, who, now.Add(-2*time.Hour), time.Hour), 1},
+		"another authority's": {pkitest.Signed(t, &foreign, who, now, time.Hour), 1},
 	} {
 		requests.Store(0)
 		err := Ensure(t.Context(), Enrolment{Store: c.store, Servers: []string{plain, addr}, Token: token.String()})
 		if id := c.store.Identity(); err != nil || requests.Load() != c.used || id == nil || id.Expired(now) || id.Who.Node != 0 {
 			t.Errorf("%s: %v, the token was used %d times", what, err, requests.Load())
 		}
+	}
+	server := pkitest.Signed(t, &ca, cfs.Principal{ClusterID: "lab", Role: cfs.RoleStorage, Node: 7}, now, time.Hour)
+	err = Ensure(t.Context(), Enrolment{Store: server, Servers: []string{addr}, Token: token.String(), Replace: true})
+	if cfs.KindOf(err) != cfs.Denied || server.Identity().Who.Node != 7 {
+		t.Errorf("a client's token replaced a server's certificate: %v", err)
 	}
 }
 

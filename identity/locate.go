@@ -57,6 +57,8 @@ type Locator struct {
 	Logger *slog.Logger
 	// Gateway is like Admin, but prefers a gateway's identity. Admin takes precedence.
 	Gateway bool
+	// Replace is that of Enrolment.
+	Replace bool
 }
 
 // Open returns the identity for the cluster to which servers belong. If clusterID is empty, Open
@@ -83,7 +85,7 @@ func (l Locator) Open(ctx context.Context, servers []string, clusterID string) (
 		return store, err
 	}
 	return store, Ensure(ctx, Enrolment{
-		Store: store, Servers: servers, Token: l.Token, Name: pki.ThisMachine(), Logger: l.Logger,
+		Store: store, Servers: servers, Token: l.Token, Name: pki.ThisMachine(), Logger: l.Logger, Replace: l.Replace,
 	})
 }
 

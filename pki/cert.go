@@ -73,6 +73,7 @@ type Request struct {
 	Name      string        // of the machine, for people
 	PublicKey []byte        // DER, PKIX
 	Lifetime  time.Duration // 0: DefaultLifetime
+	Token     string        // the ID of the token that enrolled the key, if that is known
 }
 
 // Sign makes a certificate, DER. What cannot be signed is Invalid.
@@ -105,7 +106,7 @@ func Sign(ca *cfs.CA, r Request, now time.Time) ([]byte, error) {
 		until = issuer.NotAfter
 	}
 	cert, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
-		SerialNumber: serial, Subject: pkix.Name{CommonName: MachineName(r.Name)},
+		SerialNumber: serial, Subject: pkix.Name{CommonName: MachineName(r.Name), SerialNumber: r.Token},
 		NotBefore: now.Add(-backdate), NotAfter: until, URIs: []*url.URL{uriOf(r.Who)}, DNSNames: []string{ServerName},
 		KeyUsage: x509.KeyUsageDigitalSignature, BasicConstraintsValid: true,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},

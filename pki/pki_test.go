@@ -198,6 +198,22 @@ func TestToken(t *testing.T) {
 	if kept.ID != tok.ID || kept.Role != cfs.RoleClient || kept.ExpiresNS != 5e9 || bytes.Contains(kept.Hash, tok.secret[:]) {
 		t.Errorf("kept %+v", kept)
 	}
+	released := tok
+	released.ID = "0123456789abcdef"
+	for _, c := range []struct {
+		token       Token
+		who         cfs.Principal
+		same, known bool
+	}{
+		{tok, cfs.Principal{Role: cfs.RoleClient}, true, true},
+		{tok, cfs.Principal{Role: cfs.RoleClient, Grant: 5}, false, true},
+		{tok, cfs.Principal{Role: cfs.RoleAdmin}, false, true},
+		{released, cfs.Principal{Role: cfs.RoleClient}, false, false},
+	} {
+		if same, known := c.token.Gives(c.who); same != c.same || known != c.known {
+			t.Errorf("Gives(%+v) = %t, %t", c.who, same, known)
+		}
+	}
 	got := must(ParseToken(" " + tok.String() + "\n"))(t)
 	if got != tok || !bytes.Equal(got.Hash(), kept.Hash) {
 		t.Errorf("%+v came back as %+v", tok, got)

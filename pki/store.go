@@ -45,6 +45,9 @@ type Identity struct {
 	key       *ecdsa.PrivateKey
 }
 
+// Token returns the ID of the token that enrolled the key, or "" if the certificate has none.
+func (i *Identity) Token() string { return i.Cert.Subject.SerialNumber }
+
 // RenewAt is when two thirds of the certificate's life are over; at once for one that lacks ServerName.
 func (i *Identity) RenewAt() time.Time {
 	if len(i.Cert.DNSNames) == 0 {

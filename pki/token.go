@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"encoding/base32"
 	"encoding/hex"
+	"fmt"
 	"strings"
 	"time"
 
@@ -27,17 +28,41 @@ type Token struct {
 	pin    [pinBytes]byte // of the authority
 }
 
-// NewToken makes a token of the cluster whose authority is given, and what the cluster keeps of it.
+// NewToken is NewTokenFor without a grant.
 func NewToken(ca *cfs.CA, role cfs.Role, expires time.Time) (Token, cfs.Token, error) {
-	var id [idBytes]byte
+	return NewTokenFor(ca, role, 0, expires)
+}
+
+// NewTokenFor returns a token of a cluster, and the record that the cluster keeps of it.
+func NewTokenFor(ca *cfs.CA, role cfs.Role, grant cfs.GrantID, expires time.Time) (Token, cfs.Token, error) {
 	t := Token{pin: pinOf(ca.Cert)}
-	for _, b := range [][]byte{id[:], t.secret[:]} {
-		if _, err := rand.Read(b); err != nil {
-			return Token{}, cfs.Token{}, cfs.E("generate token", cfs.IO, err)
-		}
+	if _, err := rand.Read(t.secret[:]); err != nil {
+		return Token{}, cfs.Token{}, cfs.E("generate token", cfs.IO, err)
 	}
-	t.ID = hex.EncodeToString(id[:])
-	return t, cfs.Token{ID: t.ID, Hash: t.Hash(), Role: role, ExpiresNS: expires.UnixNano()}, nil
+	t.ID = t.idFor(role, grant)
+	return t, cfs.Token{ID: t.ID, Hash: t.Hash(), Role: role, Grant: grant, ExpiresNS: expires.UnixNano()}, nil
+}
+
+// idFor returns the ID that the token has if it gives this access. Its halves are checksums of the
+// secret, and of the secret with the access. A machine can therefore compare even a spent token
+// with its certificate. The cluster never relies on them.
+func (t Token) idFor(role cfs.Role, grant cfs.GrantID) string {
+	plain := sha256.Sum256(fmt.Appendf(nil, "token ID %x", t.secret))
+	access := sha256.Sum256(fmt.Appendf(nil, "token ID %x %d %d", t.secret, uint8(role), uint64(grant)))
+	return hex.EncodeToString(plain[:idBytes/2]) + hex.EncodeToString(access[:idBytes/2])
+}
+
+// Gives reports whether the token gives exactly the access of a certificate. known is false for a
+// token of 0.3.0 or earlier, whose ID is random.
+func (t Token) Gives(who cfs.Principal) (same, known bool) {
+	id := t.idFor(who.Role, who.Grant)
+	return t.ID == id, strings.HasPrefix(t.ID, id[:len(id)/2])
+}
+
+// ValidTokenID reports whether s has the form of a token's ID.
+func ValidTokenID(s string) bool {
+	id, err := hex.DecodeString(s)
+	return err == nil && len(id) == idBytes
 }
 
 // text is base32 in small letters: it survives being read aloud and double-clicked.

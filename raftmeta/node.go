@@ -230,8 +230,8 @@ func (n *Node) status(brief bool) *wirepb.StatusReply {
 		m, r.Gateways = ls.topology.WithUsage(m), ls.gateways.list(time.Now())
 		r.StalledVoters, r.SessionFaults, r.MetadataFull = n.otherVoters((*peerHealth).stalled), ls.sessions.faults(), n.metadataFull()
 		ls.volumes.AddStatus(r)
-		if err := ls.tenants.AddStatus(r); err != nil {
-			n.log.Warn("cannot check the grants", "err", err)
+		if err := ls.tenants.AddStatus(r, time.Now()); err != nil {
+			n.log.Warn("cannot check the grants and tokens", "err", err)
 		}
 		r.Outages, r.Scans, r.Losses = ls.topology.Outages(), ls.scans.Progress(time.Now()), ls.losses.recent(time.Now())
 	}

@@ -108,13 +108,13 @@ func enrolledToPB(e cfs.Enrolled) *wirepb.Enrolled {
 	if e == (cfs.Enrolled{}) {
 		return nil
 	}
-	return &wirepb.Enrolled{Key: nameToPB(e.Key), Role: uint32(e.Role), Node: uint32(e.Node), Name: nameToPB(e.Name), AtNs: e.AtNS, Grant: uint64(e.Grant)}
+	return &wirepb.Enrolled{Key: nameToPB(e.Key), Role: uint32(e.Role), Node: uint32(e.Node), Name: nameToPB(e.Name), AtNs: e.AtNS, Grant: uint64(e.Grant), Token: nameToPB(e.Token)}
 }
 
 func (r *refusal) enrolled(m *wirepb.Enrolled) cfs.Enrolled {
 	r.check(m.GetRole() <= uint32(cfs.MaxRole), "unknown role %d", m.GetRole())
 	return cfs.Enrolled{Key: r.label("key", m.GetKey()), Role: cfs.Role(m.GetRole()), Node: cfs.NodeID(r.narrow16("node id", m.GetNode())),
-		Name: r.label("name", m.GetName()), AtNS: m.GetAtNs(), Grant: cfs.GrantID(m.GetGrant())}
+		Name: r.label("name", m.GetName()), AtNS: m.GetAtNs(), Grant: cfs.GrantID(m.GetGrant()), Token: r.label("token", m.GetToken())}
 }
 
 func (r *refusal) token(m *wirepb.Token) cfs.Token {

@@ -33,6 +33,9 @@ func GrantToPB(g cfs.Grant) *wirepb.Grant {
 		Volumes: list(g.Volumes, func(v cfs.GrantVolume) *wirepb.GrantVolume {
 			return &wirepb.GrantVolume{Volume: uint32(v.Volume), Root: uint64(v.Root), Path: nameToPB(v.Path), Mode: uint32(v.Mode)}
 		}),
+		Ancestors: list(g.Ancestors, func(a cfs.GrantAncestor) *wirepb.GrantAncestor {
+			return &wirepb.GrantAncestor{Path: nameToPB(a.Path), Ino: uint64(a.Ino)}
+		}),
 	}
 }
 
@@ -47,6 +50,9 @@ func (r *refusal) grant(m *wirepb.Grant) cfs.Grant {
 	return cfs.Grant{
 		ID: cfs.GrantID(m.GetId()), Name: r.label("name", m.GetName()), Generation: m.GetGeneration(), ChangedNS: m.GetChangedNs(),
 		Limit: RateLimitFromPB(m.GetLimit()),
+		Ancestors: list(m.GetAncestors(), func(a *wirepb.GrantAncestor) cfs.GrantAncestor {
+			return cfs.GrantAncestor{Path: string(a.GetPath()), Ino: cfs.Ino(a.GetIno())}
+		}),
 		Volumes: list(m.GetVolumes(), func(v *wirepb.GrantVolume) cfs.GrantVolume {
 			r.check(len(v.GetPath()) <= cfs.MaxGrantPath, "path of %d bytes exceeds the limit of %d", len(v.GetPath()), cfs.MaxGrantPath)
 			return cfs.GrantVolume{

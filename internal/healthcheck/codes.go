@@ -42,6 +42,7 @@ const (
 	QuotaNear               Code = "quota-near"
 	GrantMoved              Code = "grant-moved"
 	GrantBypass             Code = "grant-bypass"
+	TokenEnding             Code = "token-ending"
 	NoRedundancy            Code = "no-redundancy"
 	FewVoters               Code = "few-voters"
 	FewDomains              Code = "few-domains"

@@ -77,6 +77,15 @@ func ReadToken(r Reader, id string) (*cfs.Token, error) {
 	return k, t.Err()
 }
 
+// EndingToken is a reusable token that is nearly used up, or expires soon.
+type EndingToken = config.EndingToken
+
+// EndingTokens returns the tokens that new machines will soon be unable to enrol with.
+func EndingTokens(r Reader, nowNS int64) ([]EndingToken, error) {
+	t := inspect(r)
+	return t.config().EndingTokens(nowNS), t.Err()
+}
+
 // KeyStatus describes a certificate's key.
 type KeyStatus struct {
 	Holder  *cfs.Enrolled // nil if no enrolment is recorded

@@ -22,10 +22,12 @@ func TestEnrolCommand(t *testing.T) {
 		}
 		return stdout, stderr
 	}
-	if _, stderr := enrol("monitor"); stderr != "" {
-		t.Errorf("the first enrolment printed %q", stderr)
+	for _, role := range []string{"client", "monitor"} {
+		if stdout, stderr := enrol(role); !strings.HasPrefix(stdout, role+" ") || stderr != "" {
+			t.Errorf("the enrolment as %s printed %q and %q", role, stdout, stderr)
+		}
 	}
-	if stdout, stderr := enrol("admin"); !strings.HasPrefix(stdout, "monitor ") || !strings.Contains(stderr, "token was not used") {
+	if stdout, stderr := enrol("monitor"); !strings.HasPrefix(stdout, "monitor ") || !strings.Contains(stderr, "token was not used") {
 		t.Errorf("a second token: got %q and %q, want the monitor certificate and a warning", stdout, stderr)
 	}
 

@@ -17,12 +17,12 @@ import (
 
 var member, outsider = cfs.Cred{UID: 1001, GID: 2000}, cfs.Cred{UID: 1002, GID: 1002}
 
-// wantGrantWarnings checks that the warnings about grants contain the texts, one each.
-func (s *site) wantGrantWarnings(want ...string) {
+// wantWarnings checks that the warnings with a word contain the texts, one each.
+func (s *site) wantWarnings(word string, want ...string) {
 	s.t.Helper()
 	status, err := s.Admin.Status(within(callTimeout))
 	s.must(err)
-	got := slices.DeleteFunc(status.Health.Warnings, func(w string) bool { return !strings.Contains(w, "grant") })
+	got := slices.DeleteFunc(status.Health.Warnings, func(w string) bool { return !strings.Contains(w, word) })
 	if !slices.EqualFunc(got, want, strings.Contains) {
 		s.violated("the warnings are %q, want %q", got, want)
 	}
@@ -72,7 +72,7 @@ func TestGrantKeepsThePermissionsAboveIt(t *testing.T) {
 		r.await("the ACL admits the outsider", 10*time.Second, func() bool { return reaches(outsider) })
 		r.must(w.steady[0].SetAttr(ctx, root, top, cfs.SetMode, cfs.Attr{Mode: 0o700}))
 		r.await("the mode excludes both", 10*time.Second, func() bool { return !reaches(member) && !reaches(outsider) })
-		w.wantGrantWarnings()
+		w.wantWarnings("grant")
 	})
 }
 
@@ -108,14 +108,14 @@ func TestStatusReportsOlderAndMovedGrants(t *testing.T) {
 		w, ctx := newTeams(r.sites[0]), within(settleTimeout)
 		top := w.protectTeams(ctx)
 		w.grant(admin.Grant{Name: "team", ReadWrite: []string{"/teams/own"}})
-		w.wantGrantWarnings(`opens "/teams/own" to users whom "/teams" excludes`, `quotas of "/" do not apply`)
+		w.wantWarnings("grant", `opens "/teams/own" to users whom "/teams" excludes`, `quotas of "/" do not apply`)
 		r.must(w.steady[0].SetAttr(ctx, root, w.dir, cfs.SetMode|cfs.SetGID, cfs.Attr{Mode: 0o770, GID: member.GID}))
 		r.must(w.Admin.SetOwnerQuota(ctx, "/teams/own", cfs.OwnerQuota{Kind: cfs.OwnerUser, ID: cfs.DefaultOwner, Quota: cfs.Quota{Bytes: 1 << 20}}, admin.Options{Wait: true}))
-		w.wantGrantWarnings()
+		w.wantWarnings("grant")
 
 		r.must(w.steady[0].Rename(ctx, root, top, "own", top, "old", 0))
 		r.must(w.steady[0].client.SyncAll(ctx))
-		w.wantGrantWarnings(`see at "/teams/own" what is now "/teams/old"`)
+		w.wantWarnings("grant", `see at "/teams/own" what is now "/teams/old"`)
 	})
 }
 

@@ -73,7 +73,7 @@ func (x AccessKeys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessKeys_Action.Descriptor instead.
 func (AccessKeys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75, 0}
 }
 
 type Backup_Action int32
@@ -128,7 +128,7 @@ func (x Backup_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Backup_Action.Descriptor instead.
 func (Backup_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77, 0}
 }
 
 type Keys_Action int32
@@ -180,7 +180,7 @@ func (x Keys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Keys_Action.Descriptor instead.
 func (Keys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79, 0}
 }
 
 // Hello opens every connection, in both directions.
@@ -4666,6 +4666,7 @@ type Enrolled struct {
 	Name          []byte                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
 	AtNs          int64                  `protobuf:"fixed64,5,opt,name=at_ns,json=atNs,proto3" json:"at_ns,omitempty"`
 	Grant         uint64                 `protobuf:"fixed64,6,opt,name=grant,proto3" json:"grant,omitempty"`
+	Token         []byte                 `protobuf:"bytes,7,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4742,6 +4743,13 @@ func (x *Enrolled) GetGrant() uint64 {
 	return 0
 }
 
+func (x *Enrolled) GetToken() []byte {
+	if x != nil {
+		return x.Token
+	}
+	return nil
+}
+
 // Enrol asks for a certificate for a public key: with a token, or to renew the one
 // that the connection was made with.
 type Enrol struct {
@@ -4752,6 +4760,7 @@ type Enrol struct {
 	Name          string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`                            // of the machine
 	Proof         []byte                 `protobuf:"bytes,5,opt,name=proof,proto3" json:"proof,omitempty"`                          // of a seed node that was given a bootstrap token: pki.SeedProof
 	Join          *JoinQuery             `protobuf:"bytes,6,opt,name=join,proto3" json:"join,omitempty"`                            // if set, no certificate is requested and the other fields are unused
+	TokenId       string                 `protobuf:"bytes,7,opt,name=token_id,json=tokenId,proto3" json:"token_id,omitempty"`       // of a renewal: the token that the old certificate records
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4826,6 +4835,13 @@ func (x *Enrol) GetJoin() *JoinQuery {
 		return x.Join
 	}
 	return nil
+}
+
+func (x *Enrol) GetTokenId() string {
+	if x != nil {
+		return x.TokenId
+	}
+	return ""
 }
 
 type EnrolReply struct {
@@ -5185,6 +5201,7 @@ type Grant struct {
 	ChangedNs     int64                  `protobuf:"fixed64,4,opt,name=changed_ns,json=changedNs,proto3" json:"changed_ns,omitempty"`
 	Volumes       []*GrantVolume         `protobuf:"bytes,5,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	Limit         *RateLimit             `protobuf:"bytes,6,opt,name=limit,proto3" json:"limit,omitempty"`
+	Ancestors     []*GrantAncestor       `protobuf:"bytes,7,rep,name=ancestors,proto3" json:"ancestors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5261,6 +5278,65 @@ func (x *Grant) GetLimit() *RateLimit {
 	return nil
 }
 
+func (x *Grant) GetAncestors() []*GrantAncestor {
+	if x != nil {
+		return x.Ancestors
+	}
+	return nil
+}
+
+type GrantAncestor struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Ino           uint64                 `protobuf:"fixed64,2,opt,name=ino,proto3" json:"ino,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GrantAncestor) Reset() {
+	*x = GrantAncestor{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GrantAncestor) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GrantAncestor) ProtoMessage() {}
+
+func (x *GrantAncestor) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GrantAncestor.ProtoReflect.Descriptor instead.
+func (*GrantAncestor) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *GrantAncestor) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *GrantAncestor) GetIno() uint64 {
+	if x != nil {
+		return x.Ino
+	}
+	return 0
+}
+
 type Confinement struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Grant         *Grant                 `protobuf:"bytes,1,opt,name=grant,proto3" json:"grant,omitempty"`
@@ -5272,7 +5348,7 @@ type Confinement struct {
 
 func (x *Confinement) Reset() {
 	*x = Confinement{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5284,7 +5360,7 @@ func (x *Confinement) String() string {
 func (*Confinement) ProtoMessage() {}
 
 func (x *Confinement) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5297,7 +5373,7 @@ func (x *Confinement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confinement.ProtoReflect.Descriptor instead.
 func (*Confinement) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Confinement) GetGrant() *Grant {
@@ -5334,7 +5410,7 @@ type AncestorPermissions struct {
 
 func (x *AncestorPermissions) Reset() {
 	*x = AncestorPermissions{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5346,7 +5422,7 @@ func (x *AncestorPermissions) String() string {
 func (*AncestorPermissions) ProtoMessage() {}
 
 func (x *AncestorPermissions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5359,7 +5435,7 @@ func (x *AncestorPermissions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AncestorPermissions.ProtoReflect.Descriptor instead.
 func (*AncestorPermissions) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AncestorPermissions) GetPath() []byte {
@@ -5397,6 +5473,75 @@ func (x *AncestorPermissions) GetAcl() []byte {
 	return nil
 }
 
+// EndingToken is a reusable token that is nearly used up, or expires soon.
+type EndingToken struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Label         []byte                 `protobuf:"bytes,2,opt,name=label,proto3" json:"label,omitempty"`
+	UsesLeft      uint32                 `protobuf:"varint,3,opt,name=uses_left,json=usesLeft,proto3" json:"uses_left,omitempty"`
+	ExpiresNs     int64                  `protobuf:"fixed64,4,opt,name=expires_ns,json=expiresNs,proto3" json:"expires_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndingToken) Reset() {
+	*x = EndingToken{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndingToken) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndingToken) ProtoMessage() {}
+
+func (x *EndingToken) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndingToken.ProtoReflect.Descriptor instead.
+func (*EndingToken) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
+}
+
+func (x *EndingToken) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *EndingToken) GetLabel() []byte {
+	if x != nil {
+		return x.Label
+	}
+	return nil
+}
+
+func (x *EndingToken) GetUsesLeft() uint32 {
+	if x != nil {
+		return x.UsesLeft
+	}
+	return 0
+}
+
+func (x *EndingToken) GetExpiresNs() int64 {
+	if x != nil {
+		return x.ExpiresNs
+	}
+	return 0
+}
+
 // GrantFault is a cfs.GrantFault.
 type GrantFault struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5410,7 +5555,7 @@ type GrantFault struct {
 
 func (x *GrantFault) Reset() {
 	*x = GrantFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5422,7 +5567,7 @@ func (x *GrantFault) String() string {
 func (*GrantFault) ProtoMessage() {}
 
 func (x *GrantFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5435,7 +5580,7 @@ func (x *GrantFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantFault.ProtoReflect.Descriptor instead.
 func (*GrantFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *GrantFault) GetKind() uint32 {
@@ -5476,7 +5621,7 @@ type ClientLimit struct {
 
 func (x *ClientLimit) Reset() {
 	*x = ClientLimit{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5488,7 +5633,7 @@ func (x *ClientLimit) String() string {
 func (*ClientLimit) ProtoMessage() {}
 
 func (x *ClientLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5501,7 +5646,7 @@ func (x *ClientLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientLimit.ProtoReflect.Descriptor instead.
 func (*ClientLimit) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ClientLimit) GetKey() []byte {
@@ -5530,7 +5675,7 @@ type AccessRules struct {
 
 func (x *AccessRules) Reset() {
 	*x = AccessRules{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5542,7 +5687,7 @@ func (x *AccessRules) String() string {
 func (*AccessRules) ProtoMessage() {}
 
 func (x *AccessRules) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5555,7 +5700,7 @@ func (x *AccessRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRules.ProtoReflect.Descriptor instead.
 func (*AccessRules) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *AccessRules) GetVersion() uint64 {
@@ -5590,7 +5735,7 @@ type GrantRule struct {
 
 func (x *GrantRule) Reset() {
 	*x = GrantRule{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5602,7 +5747,7 @@ func (x *GrantRule) String() string {
 func (*GrantRule) ProtoMessage() {}
 
 func (x *GrantRule) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5615,7 +5760,7 @@ func (x *GrantRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantRule.ProtoReflect.Descriptor instead.
 func (*GrantRule) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *GrantRule) GetId() uint64 {
@@ -5652,7 +5797,7 @@ type OwnerQuota struct {
 
 func (x *OwnerQuota) Reset() {
 	*x = OwnerQuota{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5664,7 +5809,7 @@ func (x *OwnerQuota) String() string {
 func (*OwnerQuota) ProtoMessage() {}
 
 func (x *OwnerQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5677,7 +5822,7 @@ func (x *OwnerQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerQuota.ProtoReflect.Descriptor instead.
 func (*OwnerQuota) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *OwnerQuota) GetKind() uint32 {
@@ -5730,7 +5875,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5742,7 +5887,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5755,7 +5900,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Node) GetId() uint32 {
@@ -5824,7 +5969,7 @@ type Device struct {
 
 func (x *Device) Reset() {
 	*x = Device{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5836,7 +5981,7 @@ func (x *Device) String() string {
 func (*Device) ProtoMessage() {}
 
 func (x *Device) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5849,7 +5994,7 @@ func (x *Device) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Device.ProtoReflect.Descriptor instead.
 func (*Device) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Device) GetId() uint32 {
@@ -5926,7 +6071,7 @@ type Slot struct {
 
 func (x *Slot) Reset() {
 	*x = Slot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5938,7 +6083,7 @@ func (x *Slot) String() string {
 func (*Slot) ProtoMessage() {}
 
 func (x *Slot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5951,7 +6096,7 @@ func (x *Slot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slot.ProtoReflect.Descriptor instead.
 func (*Slot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Slot) GetDevice() uint32 {
@@ -5991,7 +6136,7 @@ type PG struct {
 
 func (x *PG) Reset() {
 	*x = PG{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6003,7 +6148,7 @@ func (x *PG) String() string {
 func (*PG) ProtoMessage() {}
 
 func (x *PG) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6016,7 +6161,7 @@ func (x *PG) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PG.ProtoReflect.Descriptor instead.
 func (*PG) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *PG) GetId() uint32 {
@@ -6107,7 +6252,7 @@ type Map struct {
 
 func (x *Map) Reset() {
 	*x = Map{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6119,7 +6264,7 @@ func (x *Map) String() string {
 func (*Map) ProtoMessage() {}
 
 func (x *Map) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6132,7 +6277,7 @@ func (x *Map) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Map.ProtoReflect.Descriptor instead.
 func (*Map) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Map) GetClusterId() string {
@@ -6310,7 +6455,7 @@ type SparseMap struct {
 
 func (x *SparseMap) Reset() {
 	*x = SparseMap{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6322,7 +6467,7 @@ func (x *SparseMap) String() string {
 func (*SparseMap) ProtoMessage() {}
 
 func (x *SparseMap) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6335,7 +6480,7 @@ func (x *SparseMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SparseMap.ProtoReflect.Descriptor instead.
 func (*SparseMap) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SparseMap) GetDroppedNodes() []uint32 {
@@ -6389,7 +6534,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6401,7 +6546,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6414,7 +6559,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Settings) GetRedundancy() uint32 {
@@ -6489,7 +6634,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6501,7 +6646,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6514,7 +6659,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Job) GetDevice() uint32 {
@@ -6606,7 +6751,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6618,7 +6763,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6631,7 +6776,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -6813,7 +6958,7 @@ type MountRecovery struct {
 
 func (x *MountRecovery) Reset() {
 	*x = MountRecovery{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6825,7 +6970,7 @@ func (x *MountRecovery) String() string {
 func (*MountRecovery) ProtoMessage() {}
 
 func (x *MountRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6838,7 +6983,7 @@ func (x *MountRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRecovery.ProtoReflect.Descriptor instead.
 func (*MountRecovery) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *MountRecovery) GetLostInodes() uint32 {
@@ -6869,7 +7014,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6881,7 +7026,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6894,7 +7039,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Gateway) GetSession() uint64 {
@@ -6942,7 +7087,7 @@ type Gateways struct {
 
 func (x *Gateways) Reset() {
 	*x = Gateways{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6954,7 +7099,7 @@ func (x *Gateways) String() string {
 func (*Gateways) ProtoMessage() {}
 
 func (x *Gateways) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6967,7 +7112,7 @@ func (x *Gateways) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateways.ProtoReflect.Descriptor instead.
 func (*Gateways) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Gateways) GetKeyPurpose() string {
@@ -6987,7 +7132,7 @@ type GatewaysReply struct {
 
 func (x *GatewaysReply) Reset() {
 	*x = GatewaysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6999,7 +7144,7 @@ func (x *GatewaysReply) String() string {
 func (*GatewaysReply) ProtoMessage() {}
 
 func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7012,7 +7157,7 @@ func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewaysReply.ProtoReflect.Descriptor instead.
 func (*GatewaysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *GatewaysReply) GetGateways() []*Gateway {
@@ -7045,7 +7190,7 @@ type AccessKey struct {
 
 func (x *AccessKey) Reset() {
 	*x = AccessKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7057,7 +7202,7 @@ func (x *AccessKey) String() string {
 func (*AccessKey) ProtoMessage() {}
 
 func (x *AccessKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7070,7 +7215,7 @@ func (x *AccessKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
 func (*AccessKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *AccessKey) GetId() string {
@@ -7133,7 +7278,7 @@ type AccessKeys struct {
 
 func (x *AccessKeys) Reset() {
 	*x = AccessKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7145,7 +7290,7 @@ func (x *AccessKeys) String() string {
 func (*AccessKeys) ProtoMessage() {}
 
 func (x *AccessKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7158,7 +7303,7 @@ func (x *AccessKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeys.ProtoReflect.Descriptor instead.
 func (*AccessKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *AccessKeys) GetAction() AccessKeys_Action {
@@ -7184,7 +7329,7 @@ type AccessKeysReply struct {
 
 func (x *AccessKeysReply) Reset() {
 	*x = AccessKeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7196,7 +7341,7 @@ func (x *AccessKeysReply) String() string {
 func (*AccessKeysReply) ProtoMessage() {}
 
 func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7209,7 +7354,7 @@ func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeysReply.ProtoReflect.Descriptor instead.
 func (*AccessKeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *AccessKeysReply) GetKeys() []*AccessKey {
@@ -7237,7 +7382,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7249,7 +7394,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7262,7 +7407,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Backup) GetAction() Backup_Action {
@@ -7333,7 +7478,7 @@ type BackupReply struct {
 
 func (x *BackupReply) Reset() {
 	*x = BackupReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7345,7 +7490,7 @@ func (x *BackupReply) String() string {
 func (*BackupReply) ProtoMessage() {}
 
 func (x *BackupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7358,7 +7503,7 @@ func (x *BackupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReply.ProtoReflect.Descriptor instead.
 func (*BackupReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *BackupReply) GetData() []byte {
@@ -7394,7 +7539,7 @@ type Keys struct {
 
 func (x *Keys) Reset() {
 	*x = Keys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7406,7 +7551,7 @@ func (x *Keys) String() string {
 func (*Keys) ProtoMessage() {}
 
 func (x *Keys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7419,7 +7564,7 @@ func (x *Keys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Keys.ProtoReflect.Descriptor instead.
 func (*Keys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Keys) GetAction() Keys_Action {
@@ -7457,7 +7602,7 @@ type KeysReply struct {
 
 func (x *KeysReply) Reset() {
 	*x = KeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7469,7 +7614,7 @@ func (x *KeysReply) String() string {
 func (*KeysReply) ProtoMessage() {}
 
 func (x *KeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7482,7 +7627,7 @@ func (x *KeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeysReply.ProtoReflect.Descriptor instead.
 func (*KeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *KeysReply) GetGroups() []*GroupKey {
@@ -7539,7 +7684,7 @@ type GroupKey struct {
 
 func (x *GroupKey) Reset() {
 	*x = GroupKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7551,7 +7696,7 @@ func (x *GroupKey) String() string {
 func (*GroupKey) ProtoMessage() {}
 
 func (x *GroupKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7564,7 +7709,7 @@ func (x *GroupKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupKey.ProtoReflect.Descriptor instead.
 func (*GroupKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *GroupKey) GetGroup() uint32 {
@@ -7606,7 +7751,7 @@ type DataKey struct {
 
 func (x *DataKey) Reset() {
 	*x = DataKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7618,7 +7763,7 @@ func (x *DataKey) String() string {
 func (*DataKey) ProtoMessage() {}
 
 func (x *DataKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7631,7 +7776,7 @@ func (x *DataKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataKey.ProtoReflect.Descriptor instead.
 func (*DataKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DataKey) GetId() uint32 {
@@ -7707,7 +7852,7 @@ type ServerKeys struct {
 
 func (x *ServerKeys) Reset() {
 	*x = ServerKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7719,7 +7864,7 @@ func (x *ServerKeys) String() string {
 func (*ServerKeys) ProtoMessage() {}
 
 func (x *ServerKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7732,7 +7877,7 @@ func (x *ServerKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerKeys.ProtoReflect.Descriptor instead.
 func (*ServerKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ServerKeys) GetNode() uint32 {
@@ -7761,7 +7906,7 @@ type KeyReport struct {
 
 func (x *KeyReport) Reset() {
 	*x = KeyReport{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7773,7 +7918,7 @@ func (x *KeyReport) String() string {
 func (*KeyReport) ProtoMessage() {}
 
 func (x *KeyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7786,7 +7931,7 @@ func (x *KeyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyReport.ProtoReflect.Descriptor instead.
 func (*KeyReport) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *KeyReport) GetMasterKey() []byte {
@@ -7824,7 +7969,7 @@ type SpaceRequest struct {
 
 func (x *SpaceRequest) Reset() {
 	*x = SpaceRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7836,7 +7981,7 @@ func (x *SpaceRequest) String() string {
 func (*SpaceRequest) ProtoMessage() {}
 
 func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7849,7 +7994,7 @@ func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRequest.ProtoReflect.Descriptor instead.
 func (*SpaceRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *SpaceRequest) GetSpent() uint64 {
@@ -7892,7 +8037,7 @@ type SpaceGrant struct {
 
 func (x *SpaceGrant) Reset() {
 	*x = SpaceGrant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7904,7 +8049,7 @@ func (x *SpaceGrant) String() string {
 func (*SpaceGrant) ProtoMessage() {}
 
 func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7917,7 +8062,7 @@ func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceGrant.ProtoReflect.Descriptor instead.
 func (*SpaceGrant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *SpaceGrant) GetLimit() uint64 {
@@ -7961,7 +8106,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7973,7 +8118,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7986,7 +8131,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Replica) GetNext() []byte {
@@ -8029,7 +8174,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8041,7 +8186,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8054,7 +8199,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Fill) GetPg() uint32 {
@@ -8096,7 +8241,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8108,7 +8253,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8121,7 +8266,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *HeartbeatReply) GetMapVersion() uint64 {
@@ -8211,7 +8356,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8223,7 +8368,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8236,7 +8381,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Loss) GetNumber() uint64 {
@@ -8309,7 +8454,7 @@ type Replay struct {
 
 func (x *Replay) Reset() {
 	*x = Replay{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8321,7 +8466,7 @@ func (x *Replay) String() string {
 func (*Replay) ProtoMessage() {}
 
 func (x *Replay) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8334,7 +8479,7 @@ func (x *Replay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replay.ProtoReflect.Descriptor instead.
 func (*Replay) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Replay) GetAbsence() uint64 {
@@ -8376,7 +8521,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8388,7 +8533,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8401,7 +8546,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *StatusRequest) GetBrief() bool {
@@ -8445,13 +8590,14 @@ type StatusReply struct {
 	ScheduleFailures []*ScheduleFailure `protobuf:"bytes,24,rep,name=schedule_failures,json=scheduleFailures,proto3" json:"schedule_failures,omitempty"` // the first few of those
 	GrantFaults      []*GrantFault      `protobuf:"bytes,50,rep,name=grant_faults,json=grantFaults,proto3" json:"grant_faults,omitempty"`                // the first few of each kind
 	GrantFaultCount  uint32             `protobuf:"varint,51,opt,name=grant_fault_count,json=grantFaultCount,proto3" json:"grant_fault_count,omitempty"`
+	EndingTokens     []*EndingToken     `protobuf:"bytes,52,rep,name=ending_tokens,json=endingTokens,proto3" json:"ending_tokens,omitempty"` // the first few
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8463,7 +8609,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8476,7 +8622,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -8696,6 +8842,13 @@ func (x *StatusReply) GetGrantFaultCount() uint32 {
 	return 0
 }
 
+func (x *StatusReply) GetEndingTokens() []*EndingToken {
+	if x != nil {
+		return x.EndingTokens
+	}
+	return nil
+}
+
 // The last complete backup of file data. It is empty if there is none.
 type FileBackup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -8707,7 +8860,7 @@ type FileBackup struct {
 
 func (x *FileBackup) Reset() {
 	*x = FileBackup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8719,7 +8872,7 @@ func (x *FileBackup) String() string {
 func (*FileBackup) ProtoMessage() {}
 
 func (x *FileBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8732,7 +8885,7 @@ func (x *FileBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileBackup.ProtoReflect.Descriptor instead.
 func (*FileBackup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *FileBackup) GetCreatedNs() int64 {
@@ -8777,7 +8930,7 @@ type Admin struct {
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8789,7 +8942,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8802,7 +8955,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -8943,7 +9096,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8955,7 +9108,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8968,7 +9121,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -9014,7 +9167,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9026,7 +9179,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9039,7 +9192,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -9098,7 +9251,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9110,7 +9263,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9123,7 +9276,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *OpStats) GetName() string {
@@ -9171,7 +9324,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9183,7 +9336,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9196,7 +9349,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -9226,7 +9379,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9238,7 +9391,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9251,7 +9404,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -9292,7 +9445,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9304,7 +9457,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9317,7 +9470,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -9337,7 +9490,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9349,7 +9502,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9362,7 +9515,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -9396,7 +9549,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9408,7 +9561,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9421,7 +9574,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -9494,7 +9647,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9506,7 +9659,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9519,7 +9672,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *OpStage) GetName() string {
@@ -9582,7 +9735,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9594,7 +9747,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9607,7 +9760,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -9734,7 +9887,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9746,7 +9899,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9759,7 +9912,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -9812,7 +9965,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9824,7 +9977,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9837,7 +9990,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -9999,7 +10152,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10011,7 +10164,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10024,7 +10177,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -10060,7 +10213,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10072,7 +10225,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10085,7 +10238,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Check) GetId() uint64 {
@@ -10112,7 +10265,7 @@ type Restripe struct {
 
 func (x *Restripe) Reset() {
 	*x = Restripe{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10124,7 +10277,7 @@ func (x *Restripe) String() string {
 func (*Restripe) ProtoMessage() {}
 
 func (x *Restripe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10137,7 +10290,7 @@ func (x *Restripe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restripe.ProtoReflect.Descriptor instead.
 func (*Restripe) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Restripe) GetWindow() *Window {
@@ -10156,7 +10309,7 @@ type RestripeReply struct {
 
 func (x *RestripeReply) Reset() {
 	*x = RestripeReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10168,7 +10321,7 @@ func (x *RestripeReply) String() string {
 func (*RestripeReply) ProtoMessage() {}
 
 func (x *RestripeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10181,7 +10334,7 @@ func (x *RestripeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestripeReply.ProtoReflect.Descriptor instead.
 func (*RestripeReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *RestripeReply) GetRewritten() bool {
@@ -10207,7 +10360,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10219,7 +10372,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10232,7 +10385,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -10302,7 +10455,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10314,7 +10467,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10327,7 +10480,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -10397,7 +10550,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10409,7 +10562,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10422,7 +10575,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -10492,7 +10645,7 @@ type SnapshotReply struct {
 
 func (x *SnapshotReply) Reset() {
 	*x = SnapshotReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10504,7 +10657,7 @@ func (x *SnapshotReply) String() string {
 func (*SnapshotReply) ProtoMessage() {}
 
 func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10517,7 +10670,7 @@ func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReply.ProtoReflect.Descriptor instead.
 func (*SnapshotReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *SnapshotReply) GetWindow() uint32 {
@@ -10538,7 +10691,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10550,7 +10703,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10563,7 +10716,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -10601,7 +10754,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10613,7 +10766,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10626,7 +10779,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -10680,7 +10833,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10692,7 +10845,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10705,7 +10858,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -10766,7 +10919,7 @@ type ShardRange struct {
 
 func (x *ShardRange) Reset() {
 	*x = ShardRange{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10778,7 +10931,7 @@ func (x *ShardRange) String() string {
 func (*ShardRange) ProtoMessage() {}
 
 func (x *ShardRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10791,7 +10944,7 @@ func (x *ShardRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRange.ProtoReflect.Descriptor instead.
 func (*ShardRange) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ShardRange) GetDevice() uint32 {
@@ -10855,7 +11008,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10867,7 +11020,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10880,7 +11033,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -10907,7 +11060,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10919,7 +11072,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10932,7 +11085,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -10960,7 +11113,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10972,7 +11125,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10985,7 +11138,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -11021,7 +11174,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11033,7 +11186,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11046,7 +11199,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -11087,7 +11240,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11099,7 +11252,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11112,7 +11265,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -11142,7 +11295,7 @@ type SessionFault struct {
 
 func (x *SessionFault) Reset() {
 	*x = SessionFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11154,7 +11307,7 @@ func (x *SessionFault) String() string {
 func (*SessionFault) ProtoMessage() {}
 
 func (x *SessionFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11167,7 +11320,7 @@ func (x *SessionFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
 func (*SessionFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *SessionFault) GetSession() uint64 {
@@ -11209,7 +11362,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11221,7 +11374,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11234,7 +11387,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *FetchState) GetPiece() uint64 {
@@ -11263,7 +11416,7 @@ type ScheduleFailure struct {
 
 func (x *ScheduleFailure) Reset() {
 	*x = ScheduleFailure{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11275,7 +11428,7 @@ func (x *ScheduleFailure) String() string {
 func (*ScheduleFailure) ProtoMessage() {}
 
 func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11288,7 +11441,7 @@ func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
 func (*ScheduleFailure) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *ScheduleFailure) GetPath() []byte {
@@ -11324,7 +11477,7 @@ type Mute struct {
 
 func (x *Mute) Reset() {
 	*x = Mute{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11336,7 +11489,7 @@ func (x *Mute) String() string {
 func (*Mute) ProtoMessage() {}
 
 func (x *Mute) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11349,7 +11502,7 @@ func (x *Mute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mute.ProtoReflect.Descriptor instead.
 func (*Mute) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Mute) GetCode() string {
@@ -11823,14 +11976,15 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"extra_uses\x18\x05 \x01(\rR\textraUses\x12\x14\n" +
 	"\x05label\x18\x06 \x01(\fR\x05label\x12\x14\n" +
-	"\x05grant\x18\a \x01(\x06R\x05grant\"\x83\x01\n" +
+	"\x05grant\x18\a \x01(\x06R\x05grant\"\x99\x01\n" +
 	"\bEnrolled\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\rR\x04role\x12\x12\n" +
 	"\x04node\x18\x03 \x01(\rR\x04node\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\fR\x04name\x12\x13\n" +
 	"\x05at_ns\x18\x05 \x01(\x10R\x04atNs\x12\x14\n" +
-	"\x05grant\x18\x06 \x01(\x06R\x05grant\"\xad\x01\n" +
+	"\x05grant\x18\x06 \x01(\x06R\x05grant\x12\x14\n" +
+	"\x05token\x18\a \x01(\fR\x05token\"\xc8\x01\n" +
 	"\x05Enrol\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
@@ -11838,7 +11992,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\anode_id\x18\x03 \x01(\rR\x06nodeId\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x14\n" +
 	"\x05proof\x18\x05 \x01(\fR\x05proof\x12,\n" +
-	"\x04join\x18\x06 \x01(\v2\x18.claudefs.wire.JoinQueryR\x04join\"\x95\x01\n" +
+	"\x04join\x18\x06 \x01(\v2\x18.claudefs.wire.JoinQueryR\x04join\x12\x19\n" +
+	"\btoken_id\x18\a \x01(\tR\atokenId\"\x95\x01\n" +
 	"\n" +
 	"EnrolReply\x12\x12\n" +
 	"\x04cert\x18\x01 \x01(\fR\x04cert\x12\x0e\n" +
@@ -11866,7 +12021,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06volume\x18\x01 \x01(\rR\x06volume\x12\x12\n" +
 	"\x04root\x18\x02 \x01(\x06R\x04root\x12\x12\n" +
 	"\x04path\x18\x03 \x01(\fR\x04path\x12\x12\n" +
-	"\x04mode\x18\x04 \x01(\rR\x04mode\"\xd0\x01\n" +
+	"\x04mode\x18\x04 \x01(\rR\x04mode\"\x8c\x02\n" +
 	"\x05Grant\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1e\n" +
@@ -11876,7 +12031,11 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"changed_ns\x18\x04 \x01(\x10R\tchangedNs\x124\n" +
 	"\avolumes\x18\x05 \x03(\v2\x1a.claudefs.wire.GrantVolumeR\avolumes\x12.\n" +
-	"\x05limit\x18\x06 \x01(\v2\x18.claudefs.wire.RateLimitR\x05limit\"\x98\x01\n" +
+	"\x05limit\x18\x06 \x01(\v2\x18.claudefs.wire.RateLimitR\x05limit\x12:\n" +
+	"\tancestors\x18\a \x03(\v2\x1c.claudefs.wire.GrantAncestorR\tancestors\"5\n" +
+	"\rGrantAncestor\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\x12\x10\n" +
+	"\x03ino\x18\x02 \x01(\x06R\x03ino\"\x98\x01\n" +
 	"\vConfinement\x12*\n" +
 	"\x05grant\x18\x01 \x01(\v2\x14.claudefs.wire.GrantR\x05grant\x12\x1b\n" +
 	"\tread_only\x18\x02 \x03(\rR\breadOnly\x12@\n" +
@@ -11886,7 +12045,13 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +
 	"\x03uid\x18\x03 \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\x04 \x01(\rR\x03gid\x12\x10\n" +
-	"\x03acl\x18\x05 \x01(\fR\x03acl\"`\n" +
+	"\x03acl\x18\x05 \x01(\fR\x03acl\"o\n" +
+	"\vEndingToken\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12\x14\n" +
+	"\x05label\x18\x02 \x01(\fR\x05label\x12\x1b\n" +
+	"\tuses_left\x18\x03 \x01(\rR\busesLeft\x12\x1d\n" +
+	"\n" +
+	"expires_ns\x18\x04 \x01(\x10R\texpiresNs\"`\n" +
 	"\n" +
 	"GrantFault\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x14\n" +
@@ -12189,7 +12354,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06claims\x18\x03 \x03(\x06R\x06claims\x12\x12\n" +
 	"\x04done\x18\x04 \x01(\bR\x04done\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05brief\x18\x01 \x01(\bR\x05brief\"\xfa\t\n" +
+	"\x05brief\x18\x01 \x01(\bR\x05brief\"\xbb\n" +
+	"\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -12228,7 +12394,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05scans\x18( \x03(\v2\x13.claudefs.wire.ScanR\x05scans\x12K\n" +
 	"\x11schedule_failures\x18\x18 \x03(\v2\x1e.claudefs.wire.ScheduleFailureR\x10scheduleFailures\x12<\n" +
 	"\fgrant_faults\x182 \x03(\v2\x19.claudefs.wire.GrantFaultR\vgrantFaults\x12*\n" +
-	"\x11grant_fault_count\x183 \x01(\rR\x0fgrantFaultCount\"?\n" +
+	"\x11grant_fault_count\x183 \x01(\rR\x0fgrantFaultCount\x12?\n" +
+	"\rending_tokens\x184 \x03(\v2\x1a.claudefs.wire.EndingTokenR\fendingTokens\"?\n" +
 	"\n" +
 	"FileBackup\x12\x1d\n" +
 	"\n" +
@@ -12477,7 +12644,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 127)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 129)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),      // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),          // 1: claudefs.wire.Backup.Action
@@ -12534,99 +12701,101 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*RateLimit)(nil),           // 52: claudefs.wire.RateLimit
 	(*GrantVolume)(nil),         // 53: claudefs.wire.GrantVolume
 	(*Grant)(nil),               // 54: claudefs.wire.Grant
-	(*Confinement)(nil),         // 55: claudefs.wire.Confinement
-	(*AncestorPermissions)(nil), // 56: claudefs.wire.AncestorPermissions
-	(*GrantFault)(nil),          // 57: claudefs.wire.GrantFault
-	(*ClientLimit)(nil),         // 58: claudefs.wire.ClientLimit
-	(*AccessRules)(nil),         // 59: claudefs.wire.AccessRules
-	(*GrantRule)(nil),           // 60: claudefs.wire.GrantRule
-	(*OwnerQuota)(nil),          // 61: claudefs.wire.OwnerQuota
-	(*Node)(nil),                // 62: claudefs.wire.Node
-	(*Device)(nil),              // 63: claudefs.wire.Device
-	(*Slot)(nil),                // 64: claudefs.wire.Slot
-	(*PG)(nil),                  // 65: claudefs.wire.PG
-	(*Map)(nil),                 // 66: claudefs.wire.Map
-	(*SparseMap)(nil),           // 67: claudefs.wire.SparseMap
-	(*Settings)(nil),            // 68: claudefs.wire.Settings
-	(*Job)(nil),                 // 69: claudefs.wire.Job
-	(*Heartbeat)(nil),           // 70: claudefs.wire.Heartbeat
-	(*MountRecovery)(nil),       // 71: claudefs.wire.MountRecovery
-	(*Gateway)(nil),             // 72: claudefs.wire.Gateway
-	(*Gateways)(nil),            // 73: claudefs.wire.Gateways
-	(*GatewaysReply)(nil),       // 74: claudefs.wire.GatewaysReply
-	(*AccessKey)(nil),           // 75: claudefs.wire.AccessKey
-	(*AccessKeys)(nil),          // 76: claudefs.wire.AccessKeys
-	(*AccessKeysReply)(nil),     // 77: claudefs.wire.AccessKeysReply
-	(*Backup)(nil),              // 78: claudefs.wire.Backup
-	(*BackupReply)(nil),         // 79: claudefs.wire.BackupReply
-	(*Keys)(nil),                // 80: claudefs.wire.Keys
-	(*KeysReply)(nil),           // 81: claudefs.wire.KeysReply
-	(*GroupKey)(nil),            // 82: claudefs.wire.GroupKey
-	(*DataKey)(nil),             // 83: claudefs.wire.DataKey
-	(*ServerKeys)(nil),          // 84: claudefs.wire.ServerKeys
-	(*KeyReport)(nil),           // 85: claudefs.wire.KeyReport
-	(*SpaceRequest)(nil),        // 86: claudefs.wire.SpaceRequest
-	(*SpaceGrant)(nil),          // 87: claudefs.wire.SpaceGrant
-	(*Replica)(nil),             // 88: claudefs.wire.Replica
-	(*Fill)(nil),                // 89: claudefs.wire.Fill
-	(*HeartbeatReply)(nil),      // 90: claudefs.wire.HeartbeatReply
-	(*Loss)(nil),                // 91: claudefs.wire.Loss
-	(*Replay)(nil),              // 92: claudefs.wire.Replay
-	(*StatusRequest)(nil),       // 93: claudefs.wire.StatusRequest
-	(*StatusReply)(nil),         // 94: claudefs.wire.StatusReply
-	(*FileBackup)(nil),          // 95: claudefs.wire.FileBackup
-	(*Admin)(nil),               // 96: claudefs.wire.Admin
-	(*AdminReply)(nil),          // 97: claudefs.wire.AdminReply
-	(*TopReply)(nil),            // 98: claudefs.wire.TopReply
-	(*OpStats)(nil),             // 99: claudefs.wire.OpStats
-	(*HotDir)(nil),              // 100: claudefs.wire.HotDir
-	(*Trace)(nil),               // 101: claudefs.wire.Trace
-	(*Slow)(nil),                // 102: claudefs.wire.Slow
-	(*SlowOp)(nil),              // 103: claudefs.wire.SlowOp
-	(*OpRecord)(nil),            // 104: claudefs.wire.OpRecord
-	(*OpStage)(nil),             // 105: claudefs.wire.OpStage
-	(*InspectReply)(nil),        // 106: claudefs.wire.InspectReply
-	(*FailedDevice)(nil),        // 107: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),          // 108: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),         // 109: claudefs.wire.ReportShard
-	(*Check)(nil),               // 110: claudefs.wire.Check
-	(*Restripe)(nil),            // 111: claudefs.wire.Restripe
-	(*RestripeReply)(nil),       // 112: claudefs.wire.RestripeReply
-	(*CheckReply)(nil),          // 113: claudefs.wire.CheckReply
-	(*Raft)(nil),                // 114: claudefs.wire.Raft
-	(*Snapshot)(nil),            // 115: claudefs.wire.Snapshot
-	(*SnapshotReply)(nil),       // 116: claudefs.wire.SnapshotReply
-	(*ShardKey)(nil),            // 117: claudefs.wire.ShardKey
-	(*PutShard)(nil),            // 118: claudefs.wire.PutShard
-	(*GetShard)(nil),            // 119: claudefs.wire.GetShard
-	(*ShardRange)(nil),          // 120: claudefs.wire.ShardRange
-	(*GetShardReply)(nil),       // 121: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),        // 122: claudefs.wire.DeleteShards
-	(*ListShards)(nil),          // 123: claudefs.wire.ListShards
-	(*ShardInfo)(nil),           // 124: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil),     // 125: claudefs.wire.ListShardsReply
-	(*SessionFault)(nil),        // 126: claudefs.wire.SessionFault
-	(*FetchState)(nil),          // 127: claudefs.wire.FetchState
-	(*ScheduleFailure)(nil),     // 128: claudefs.wire.ScheduleFailure
-	(*Mute)(nil),                // 129: claudefs.wire.Mute
-	(*Activity)(nil),            // 130: claudefs.wire.Activity
-	(*Outage)(nil),              // 131: claudefs.wire.Outage
-	(*Part)(nil),                // 132: claudefs.wire.Part
+	(*GrantAncestor)(nil),       // 55: claudefs.wire.GrantAncestor
+	(*Confinement)(nil),         // 56: claudefs.wire.Confinement
+	(*AncestorPermissions)(nil), // 57: claudefs.wire.AncestorPermissions
+	(*EndingToken)(nil),         // 58: claudefs.wire.EndingToken
+	(*GrantFault)(nil),          // 59: claudefs.wire.GrantFault
+	(*ClientLimit)(nil),         // 60: claudefs.wire.ClientLimit
+	(*AccessRules)(nil),         // 61: claudefs.wire.AccessRules
+	(*GrantRule)(nil),           // 62: claudefs.wire.GrantRule
+	(*OwnerQuota)(nil),          // 63: claudefs.wire.OwnerQuota
+	(*Node)(nil),                // 64: claudefs.wire.Node
+	(*Device)(nil),              // 65: claudefs.wire.Device
+	(*Slot)(nil),                // 66: claudefs.wire.Slot
+	(*PG)(nil),                  // 67: claudefs.wire.PG
+	(*Map)(nil),                 // 68: claudefs.wire.Map
+	(*SparseMap)(nil),           // 69: claudefs.wire.SparseMap
+	(*Settings)(nil),            // 70: claudefs.wire.Settings
+	(*Job)(nil),                 // 71: claudefs.wire.Job
+	(*Heartbeat)(nil),           // 72: claudefs.wire.Heartbeat
+	(*MountRecovery)(nil),       // 73: claudefs.wire.MountRecovery
+	(*Gateway)(nil),             // 74: claudefs.wire.Gateway
+	(*Gateways)(nil),            // 75: claudefs.wire.Gateways
+	(*GatewaysReply)(nil),       // 76: claudefs.wire.GatewaysReply
+	(*AccessKey)(nil),           // 77: claudefs.wire.AccessKey
+	(*AccessKeys)(nil),          // 78: claudefs.wire.AccessKeys
+	(*AccessKeysReply)(nil),     // 79: claudefs.wire.AccessKeysReply
+	(*Backup)(nil),              // 80: claudefs.wire.Backup
+	(*BackupReply)(nil),         // 81: claudefs.wire.BackupReply
+	(*Keys)(nil),                // 82: claudefs.wire.Keys
+	(*KeysReply)(nil),           // 83: claudefs.wire.KeysReply
+	(*GroupKey)(nil),            // 84: claudefs.wire.GroupKey
+	(*DataKey)(nil),             // 85: claudefs.wire.DataKey
+	(*ServerKeys)(nil),          // 86: claudefs.wire.ServerKeys
+	(*KeyReport)(nil),           // 87: claudefs.wire.KeyReport
+	(*SpaceRequest)(nil),        // 88: claudefs.wire.SpaceRequest
+	(*SpaceGrant)(nil),          // 89: claudefs.wire.SpaceGrant
+	(*Replica)(nil),             // 90: claudefs.wire.Replica
+	(*Fill)(nil),                // 91: claudefs.wire.Fill
+	(*HeartbeatReply)(nil),      // 92: claudefs.wire.HeartbeatReply
+	(*Loss)(nil),                // 93: claudefs.wire.Loss
+	(*Replay)(nil),              // 94: claudefs.wire.Replay
+	(*StatusRequest)(nil),       // 95: claudefs.wire.StatusRequest
+	(*StatusReply)(nil),         // 96: claudefs.wire.StatusReply
+	(*FileBackup)(nil),          // 97: claudefs.wire.FileBackup
+	(*Admin)(nil),               // 98: claudefs.wire.Admin
+	(*AdminReply)(nil),          // 99: claudefs.wire.AdminReply
+	(*TopReply)(nil),            // 100: claudefs.wire.TopReply
+	(*OpStats)(nil),             // 101: claudefs.wire.OpStats
+	(*HotDir)(nil),              // 102: claudefs.wire.HotDir
+	(*Trace)(nil),               // 103: claudefs.wire.Trace
+	(*Slow)(nil),                // 104: claudefs.wire.Slow
+	(*SlowOp)(nil),              // 105: claudefs.wire.SlowOp
+	(*OpRecord)(nil),            // 106: claudefs.wire.OpRecord
+	(*OpStage)(nil),             // 107: claudefs.wire.OpStage
+	(*InspectReply)(nil),        // 108: claudefs.wire.InspectReply
+	(*FailedDevice)(nil),        // 109: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),          // 110: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),         // 111: claudefs.wire.ReportShard
+	(*Check)(nil),               // 112: claudefs.wire.Check
+	(*Restripe)(nil),            // 113: claudefs.wire.Restripe
+	(*RestripeReply)(nil),       // 114: claudefs.wire.RestripeReply
+	(*CheckReply)(nil),          // 115: claudefs.wire.CheckReply
+	(*Raft)(nil),                // 116: claudefs.wire.Raft
+	(*Snapshot)(nil),            // 117: claudefs.wire.Snapshot
+	(*SnapshotReply)(nil),       // 118: claudefs.wire.SnapshotReply
+	(*ShardKey)(nil),            // 119: claudefs.wire.ShardKey
+	(*PutShard)(nil),            // 120: claudefs.wire.PutShard
+	(*GetShard)(nil),            // 121: claudefs.wire.GetShard
+	(*ShardRange)(nil),          // 122: claudefs.wire.ShardRange
+	(*GetShardReply)(nil),       // 123: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),        // 124: claudefs.wire.DeleteShards
+	(*ListShards)(nil),          // 125: claudefs.wire.ListShards
+	(*ShardInfo)(nil),           // 126: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil),     // 127: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),        // 128: claudefs.wire.SessionFault
+	(*FetchState)(nil),          // 129: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil),     // 130: claudefs.wire.ScheduleFailure
+	(*Mute)(nil),                // 131: claudefs.wire.Mute
+	(*Activity)(nil),            // 132: claudefs.wire.Activity
+	(*Outage)(nil),              // 133: claudefs.wire.Outage
+	(*Part)(nil),                // 134: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
 	7,   // 1: claudefs.wire.Op.extents:type_name -> claudefs.wire.Extent
 	7,   // 2: claudefs.wire.Op.expect:type_name -> claudefs.wire.Extent
 	8,   // 3: claudefs.wire.Op.epochs:type_name -> claudefs.wire.PGEpoch
-	62,  // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
-	63,  // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
-	65,  // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
-	69,  // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
+	64,  // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
+	65,  // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
+	67,  // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
+	71,  // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
 	36,  // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
 	45,  // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
 	46,  // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
 	47,  // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
-	68,  // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
+	70,  // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
 	24,  // 13: claudefs.wire.Op.quota:type_name -> claudefs.wire.Quota
 	9,   // 14: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
 	6,   // 15: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
@@ -12644,7 +12813,7 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	20,  // 27: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
 	7,   // 28: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
 	21,  // 29: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
-	66,  // 30: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
+	68,  // 30: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
 	22,  // 31: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
 	17,  // 32: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
 	18,  // 33: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
@@ -12665,8 +12834,8 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	32,  // 48: claudefs.wire.Answer.inodes:type_name -> claudefs.wire.ScannedInode
 	33,  // 49: claudefs.wire.Answer.rows:type_name -> claudefs.wire.ExtentRow
 	54,  // 50: claudefs.wire.Answer.grants:type_name -> claudefs.wire.Grant
-	58,  // 51: claudefs.wire.Answer.client_limits:type_name -> claudefs.wire.ClientLimit
-	61,  // 52: claudefs.wire.Answer.owner_quotas:type_name -> claudefs.wire.OwnerQuota
+	60,  // 51: claudefs.wire.Answer.client_limits:type_name -> claudefs.wire.ClientLimit
+	63,  // 52: claudefs.wire.Answer.owner_quotas:type_name -> claudefs.wire.OwnerQuota
 	34,  // 53: claudefs.wire.Answer.sparse_rows:type_name -> claudefs.wire.MixedRow
 	24,  // 54: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
 	29,  // 55: claudefs.wire.Link.version:type_name -> claudefs.wire.Version
@@ -12690,85 +12859,87 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	51,  // 73: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
 	53,  // 74: claudefs.wire.Grant.volumes:type_name -> claudefs.wire.GrantVolume
 	52,  // 75: claudefs.wire.Grant.limit:type_name -> claudefs.wire.RateLimit
-	54,  // 76: claudefs.wire.Confinement.grant:type_name -> claudefs.wire.Grant
-	56,  // 77: claudefs.wire.Confinement.ancestors:type_name -> claudefs.wire.AncestorPermissions
-	52,  // 78: claudefs.wire.ClientLimit.limit:type_name -> claudefs.wire.RateLimit
-	60,  // 79: claudefs.wire.AccessRules.grants:type_name -> claudefs.wire.GrantRule
-	58,  // 80: claudefs.wire.AccessRules.clients:type_name -> claudefs.wire.ClientLimit
-	52,  // 81: claudefs.wire.GrantRule.limit:type_name -> claudefs.wire.RateLimit
-	24,  // 82: claudefs.wire.OwnerQuota.quota:type_name -> claudefs.wire.Quota
-	64,  // 83: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
-	62,  // 84: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
-	63,  // 85: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
-	65,  // 86: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
-	69,  // 87: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
-	68,  // 88: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
-	55,  // 89: claudefs.wire.Map.confinement:type_name -> claudefs.wire.Confinement
-	67,  // 90: claudefs.wire.Map.sparse:type_name -> claudefs.wire.SparseMap
-	62,  // 91: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
-	63,  // 92: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
-	89,  // 93: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
-	88,  // 94: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
-	86,  // 95: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
-	72,  // 96: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
-	85,  // 97: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
-	52,  // 98: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	130, // 99: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
-	92,  // 100: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
-	91,  // 101: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
-	71,  // 102: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
-	72,  // 103: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
-	0,   // 104: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
-	75,  // 105: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
-	75,  // 106: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
-	1,   // 107: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
-	2,   // 108: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
-	82,  // 109: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
-	83,  // 110: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
-	84,  // 111: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
-	59,  // 112: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
-	85,  // 113: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
-	87,  // 114: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
-	52,  // 115: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
-	66,  // 116: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	21,  // 117: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	19,  // 118: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	72,  // 119: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	95,  // 120: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	129, // 121: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
-	126, // 122: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
-	91,  // 123: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
-	131, // 124: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
-	14,  // 125: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
-	128, // 126: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
-	57,  // 127: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
-	54,  // 128: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
-	52,  // 129: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
-	99,  // 130: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	100, // 131: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	99,  // 132: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	103, // 133: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	104, // 134: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	105, // 135: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	108, // 136: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	89,  // 137: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	107, // 138: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	132, // 139: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	117, // 140: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	18,  // 141: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	117, // 142: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	117, // 143: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	120, // 144: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
-	117, // 145: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	117, // 146: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	117, // 147: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	124, // 148: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	88,  // 149: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	150, // [150:150] is the sub-list for method output_type
-	150, // [150:150] is the sub-list for method input_type
-	150, // [150:150] is the sub-list for extension type_name
-	150, // [150:150] is the sub-list for extension extendee
-	0,   // [0:150] is the sub-list for field type_name
+	55,  // 76: claudefs.wire.Grant.ancestors:type_name -> claudefs.wire.GrantAncestor
+	54,  // 77: claudefs.wire.Confinement.grant:type_name -> claudefs.wire.Grant
+	57,  // 78: claudefs.wire.Confinement.ancestors:type_name -> claudefs.wire.AncestorPermissions
+	52,  // 79: claudefs.wire.ClientLimit.limit:type_name -> claudefs.wire.RateLimit
+	62,  // 80: claudefs.wire.AccessRules.grants:type_name -> claudefs.wire.GrantRule
+	60,  // 81: claudefs.wire.AccessRules.clients:type_name -> claudefs.wire.ClientLimit
+	52,  // 82: claudefs.wire.GrantRule.limit:type_name -> claudefs.wire.RateLimit
+	24,  // 83: claudefs.wire.OwnerQuota.quota:type_name -> claudefs.wire.Quota
+	66,  // 84: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
+	64,  // 85: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
+	65,  // 86: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
+	67,  // 87: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
+	71,  // 88: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
+	70,  // 89: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
+	56,  // 90: claudefs.wire.Map.confinement:type_name -> claudefs.wire.Confinement
+	69,  // 91: claudefs.wire.Map.sparse:type_name -> claudefs.wire.SparseMap
+	64,  // 92: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
+	65,  // 93: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
+	91,  // 94: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
+	90,  // 95: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
+	88,  // 96: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
+	74,  // 97: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
+	87,  // 98: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
+	52,  // 99: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
+	132, // 100: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	94,  // 101: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
+	93,  // 102: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
+	73,  // 103: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
+	74,  // 104: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
+	0,   // 105: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
+	77,  // 106: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
+	77,  // 107: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
+	1,   // 108: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
+	2,   // 109: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
+	84,  // 110: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
+	85,  // 111: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
+	86,  // 112: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
+	61,  // 113: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
+	87,  // 114: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
+	89,  // 115: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	52,  // 116: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
+	68,  // 117: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	21,  // 118: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	19,  // 119: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	74,  // 120: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
+	97,  // 121: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
+	131, // 122: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
+	128, // 123: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	93,  // 124: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
+	133, // 125: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	14,  // 126: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
+	130, // 127: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	59,  // 128: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
+	58,  // 129: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
+	54,  // 130: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	52,  // 131: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	101, // 132: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	102, // 133: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	101, // 134: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	105, // 135: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	106, // 136: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	107, // 137: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	110, // 138: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	91,  // 139: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	109, // 140: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	134, // 141: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	119, // 142: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	18,  // 143: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	119, // 144: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	119, // 145: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	122, // 146: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
+	119, // 147: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	119, // 148: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	119, // 149: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	126, // 150: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	90,  // 151: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	152, // [152:152] is the sub-list for method output_type
+	152, // [152:152] is the sub-list for method input_type
+	152, // [152:152] is the sub-list for extension type_name
+	152, // [152:152] is the sub-list for extension extendee
+	0,   // [0:152] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -12783,7 +12954,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   127,
+			NumMessages:   129,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

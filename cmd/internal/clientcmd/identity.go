@@ -27,6 +27,7 @@ type Identity struct {
 	Admin    bool   // prefer an administrator's certificate
 	Gateway  bool   // prefer a gateway's certificate
 	Enrolled bool   // prefer this machine's enrolment to a local server, even with Admin
+	Replace  bool   // let the token replace a certificate with other access
 	Root     string // overrides identity.DefaultRoot in tests
 }
 
@@ -50,7 +51,7 @@ func (f *Identity) Open(ctx context.Context, servers []string, clusterID string,
 		}
 		return nil, nil
 	}
-	locator := identity.Locator{Dir: f.Dir, Root: f.Root, Token: f.Token, Admin: f.Admin, Gateway: f.Gateway, Logger: log}
+	locator := identity.Locator{Dir: f.Dir, Root: f.Root, Token: f.Token, Admin: f.Admin, Gateway: f.Gateway, Replace: f.Replace, Logger: log}
 	store, err := locator.Open(ctx, f.withKnownServers(servers, clusterID), clusterID)
 	switch {
 	case err == nil && store != nil:

@@ -34,7 +34,8 @@ func (s *Service) ServeEnrol(ctx context.Context, r *wire.Request) (wire.Respons
 	if err != nil {
 		return wire.Response{}, err
 	}
-	switch status, err := control.KeyStatus(s.log, key); {
+	status, err := control.KeyStatus(s.log, key)
+	switch {
 	case err != nil:
 		return wire.Response{}, err
 	case status.Revoked:
@@ -49,12 +50,27 @@ func (s *Service) ServeEnrol(ctx context.Context, r *wire.Request) (wire.Respons
 	if err != nil {
 		return wire.Response{}, err
 	}
-	cert, err := pki.Sign(ca, pki.Request{Who: principal, Name: m.Name, PublicKey: m.PublicKey, Lifetime: s.cfg.CertLifetime}, s.cfg.Now())
+	cert, err := pki.Sign(ca, pki.Request{Who: principal, Name: m.Name, PublicKey: m.PublicKey, Lifetime: s.cfg.CertLifetime, Token: tokenOf(&m, status.Holder)}, s.cfg.Now())
 	if err != nil {
 		return wire.Response{}, err
 	}
 	s.cfg.Logger.Info("signed a certificate", "key", key, "role", principal.Role.String(), "for_node", uint16(principal.Node), "name", pki.MachineName(m.Name), "renewal", m.Token == "", "peer", r.Peer.Addr)
 	return wire.Response{Body: &wirepb.EnrolReply{Cert: cert, Ca: ca.Cert, ClusterId: s.cfg.ClusterID}}, nil
+}
+
+// tokenOf returns the ID of the token that a new certificate records, or "". Only its own machine
+// acts on that, so a renewal may supply it. holder is the key's enrolment, or nil.
+func tokenOf(m *wirepb.Enrol, holder *cfs.Enrolled) string {
+	if t, err := pki.ParseToken(m.Token); err == nil {
+		return t.ID
+	}
+	if pki.ValidTokenID(m.TokenId) {
+		return m.TokenId
+	}
+	if holder != nil {
+		return holder.Token
+	}
+	return ""
 }
 
 // checkRenewal returns the principal of a peer that renews its certificate. The key must stay the

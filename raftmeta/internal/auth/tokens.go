@@ -50,11 +50,11 @@ func (s *Service) CreateToken(ctx context.Context, m *wirepb.Admin) (*wirepb.Adm
 		return nil, cfs.Errorf("", cfs.Unsupported, "the cluster was created with --tls off and needs no tokens")
 	}
 	expires := s.cfg.Now().Add(ttl)
-	t, stored, err := pki.NewToken(ca, role, expires)
+	t, stored, err := pki.NewTokenFor(ca, role, cfs.GrantID(m.Grant.GetId()), expires)
 	if err != nil {
 		return nil, err
 	}
-	stored.ExtraUses, stored.Label, stored.Grant = max(m.Uses, 1)-1, m.Text, cfs.GrantID(m.Grant.GetId())
+	stored.ExtraUses, stored.Label = max(m.Uses, 1)-1, m.Text
 	if err := control.CommitAs(ctx, s.log, op, cfs.Op{Kind: cfs.OpAddToken, Token: stored}); err != nil {
 		return nil, err
 	}

@@ -53,7 +53,7 @@ func CheckLevel(c *cfs.Command, level cfs.Level) error {
 		if op.Attr.ContentGen != 0 || op.Kind == cfs.OpLock && op.Flags != 0 {
 			need = max(need, cfs.LevelDelegations)
 		}
-		if op.Kind == cfs.OpSetVolume && op.Flags != 0 || op.Attr.Scratch || op.Attr.LeftOut {
+		if op.Kind == cfs.OpSetVolume && op.Flags != 0 || op.Attr.Scratch || op.Attr.LeftOut || op.Enrolled.Token != "" {
 			need = max(need, cfs.LevelPolicies)
 		}
 		if need > level {

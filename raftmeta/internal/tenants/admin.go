@@ -76,7 +76,7 @@ func (s *Service) create(ctx context.Context, g *cfs.Grant) error {
 	}
 	var id [8]byte
 	rand.Read(id[:]) // It never fails.
-	g.ID, g.Generation, g.ChangedNS = cfs.GrantID(binary.BigEndian.Uint64(id[:])>>1|1), 0, 0
+	g.ID, g.Generation, g.ChangedNS, g.Ancestors = cfs.GrantID(binary.BigEndian.Uint64(id[:])>>1|1), 0, 0, nil
 	if err := checkLimit(g.Limit); err != nil {
 		return err
 	}

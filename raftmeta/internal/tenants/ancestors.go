@@ -7,11 +7,7 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
-	"github.com/claudefs/claudefs/wire/wirepb"
 )
-
-// maxReportedFaults bounds the faults of each kind in a status.
-const maxReportedFaults = 8
 
 // ancestorsOf returns the Ancestors of a grant that has these volumes.
 func (s *Service) ancestorsOf(volumes []cfs.GrantVolume) ([]cfs.GrantAncestor, error) {
@@ -47,17 +43,4 @@ func CheckClient(p *wire.Peer, c *cfs.Confinement) error {
 			p.Version, c.Ancestors[i].Path)
 	}
 	return nil
-}
-
-// AddStatus reports the faults of grants in a status.
-func (s *Service) AddStatus(r *wirepb.StatusReply) error {
-	faults, err := s.faults.Read(s.log, fsm.GrantFaults, nil)
-	r.GrantFaultCount = uint32(len(faults))
-	listed := map[cfs.GrantFaultKind]int{}
-	for _, f := range faults {
-		if listed[f.Kind]++; listed[f.Kind] <= maxReportedFaults {
-			r.GrantFaults = append(r.GrantFaults, &wirepb.GrantFault{Kind: uint32(f.Kind), Grant: []byte(f.Grant), Path: []byte(f.Path), Other: []byte(f.Other)})
-		}
-	}
-	return err
 }

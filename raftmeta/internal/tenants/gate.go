@@ -44,6 +44,7 @@ func (g *Gate) Describe(m *cfs.Map) (err error) {
 			return nil, err
 		}
 		c := &cfs.Confinement{Grant: g.grant, Ancestors: ancestors}
+		c.Grant.Ancestors = nil
 		if !slices.ContainsFunc(g.grant.Volumes, func(v cfs.GrantVolume) bool { return v.Mode != cfs.GrantReadWrite }) {
 			return c, nil
 		}

@@ -36,6 +36,7 @@ type Service struct {
 
 	fullOwners control.ScanCache[map[cfs.VolumeID]int]
 	faults     control.ScanCache[[]cfs.GrantFault]
+	ending     control.ScanCache[[]fsm.EndingToken]
 }
 
 // New returns a service.

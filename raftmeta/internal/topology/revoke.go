@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
@@ -19,6 +20,8 @@ func (s *Service) revoke(ctx context.Context, req *Request) (string, error) {
 		req.warning = `"cfs admin identity list" does not have this key, so check its ID`
 	case holder.Node != 0 && !status.Revoked:
 		err = s.checkRemaining(ctx, req, loss{action: fmt.Sprintf("revoking the key of node %d", holder.Node), stops: holder.Node})
+	case holder.Node == 0:
+		req.warning, err = s.warnOfTokens(holder)
 	}
 	if err != nil {
 		return "", err
@@ -28,4 +31,25 @@ func (s *Service) revoke(ctx context.Context, req *Request) (string, error) {
 		err = cfs.Errorf("", cfs.Unsupported, `feature level %d allows only %d revoked keys: upgrade every server, then run "cfs admin upgrade finish"`, m.Level, fsm.MaxRevoked)
 	}
 	return fmt.Sprintf("revoked key %s and all its certificates", req.text), err
+}
+
+// warnOfTokens returns a warning if a machine may have a token with which it can enrol again. For a
+// key whose token is not recorded, that is any reusable one for the same access.
+func (s *Service) warnOfTokens(holder *cfs.Enrolled) (string, error) {
+	a, err := control.Query(s.log, &cfs.Query{Kind: cfs.QueryTokens})
+	if err != nil {
+		return "", err
+	}
+	for _, t := range a.Tokens {
+		whose := "its"
+		if holder.Token == "" && t.Role == holder.Role && t.Grant == holder.Grant && t.ExtraUses > 0 {
+			whose = "what may be its"
+		} else if t.ID != holder.Token {
+			continue
+		}
+		if t.ExpiresNS > time.Now().UnixNano() {
+			return fmt.Sprintf(`%s token is still valid, so the machine can enrol again after deleting its certificate: run "cfs admin token remove %s"`, whose, t.ID), nil
+		}
+	}
+	return "", nil
 }

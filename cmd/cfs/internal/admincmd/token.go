@@ -107,7 +107,9 @@ func (f *adminFlags) revokeCommand() *cobra.Command {
 func (f *adminFlags) enrolCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "enrol [--token TOKEN]", Short: "get a certificate for this machine, or renew it if no token is given", Args: cobra.NoArgs}
 	cmd.RunE = func(c *cobra.Command, _ []string) error {
-		f.identity.Enrolled = true
+		// The default directory is an administrator's, whose certificate a mistaken token must not
+		// replace.
+		f.identity.Enrolled, f.identity.Replace = true, f.identity.Dir != ""
 		oldKeys := f.identity.Keys()
 		servers, store, err := f.openIdentity(c.Context()) // It enrols if there is a token.
 		switch {

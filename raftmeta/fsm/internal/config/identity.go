@@ -72,13 +72,17 @@ func (ed Editor) addToken(k *cfs.Token) cfs.Kind {
 		ed.Delete(key)
 	}
 	ed.Put(schema.TokenKey(k.ID), schema.EncodeToken(k))
+	ed.addFleet(k)
 	return cfs.KindOK
 }
 
 // useToken consumes a token and enrols a key. Without a hash, it only deletes the token.
 func (ed Editor) useToken(k *cfs.Token, holder cfs.Enrolled) cfs.Kind {
 	old, ok := txn.Load(ed.View, schema.TokenKey(k.ID), func(b []byte) (*cfs.Token, bool) { return schema.DecodeToken(k.ID, b) })
+	_, isFleet := ed.Get(schema.FleetKey(k.ID))
 	switch {
+	case isFleet && len(k.Hash) == 0:
+		ed.Delete(schema.FleetKey(k.ID))
 	case !ok && len(k.Hash) == 0:
 		return cfs.NotFound
 	case !ok:
@@ -89,6 +93,9 @@ func (ed Editor) useToken(k *cfs.Token, holder cfs.Enrolled) cfs.Kind {
 	if len(k.Hash) > 0 {
 		if holder.Role, holder.Grant, holder.AtNS = old.Role, old.Grant, ed.Now; !schema.ValidEnrolled(&holder) {
 			return cfs.Invalid
+		}
+		if ed.Level() >= cfs.LevelPolicies {
+			holder.Token = k.ID
 		}
 		if kind := ed.replaceKeys(&holder); kind != cfs.KindOK {
 			return kind

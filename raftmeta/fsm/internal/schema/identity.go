@@ -27,6 +27,7 @@ const (
 	IdentityToken     = 't'
 	IdentityUnlisted  = 'u'
 
+	identityFleet        = 'f'
 	identityAncestor     = 'p'
 	identityFormerVolume = 'v'
 )
@@ -94,6 +95,31 @@ func ValidToken(k *cfs.Token) bool {
 	return k.ID != "" && len(k.ID) <= maxTokenID && len(k.Hash) == TokenHashBytes && k.Role >= cfs.RoleStorage && k.Role <= cfs.MaxRole
 }
 
+// Fleet is a reusable token as it was created. The record outlasts the token's last use.
+type Fleet struct {
+	cfs.Token
+	CreatedNS int64
+}
+
+// FleetKey returns the key of a Fleet.
+func FleetKey(id string) []byte { return append([]byte{PrefixIdentity, identityFleet}, id...) }
+
+// EncodeFleet encodes a Fleet.
+func EncodeFleet(f *Fleet) []byte {
+	e := newEncoder(64)
+	e.u64(uint64(f.CreatedNS))
+	e.bytes(EncodeToken(&f.Token))
+	return e.b
+}
+
+// DecodeFleet decodes a Fleet.
+func DecodeFleet(id string, b []byte) (*Fleet, bool) {
+	d := newDecoder(b)
+	created := int64(d.u64())
+	k, ok := DecodeToken(id, d.bytes())
+	return &Fleet{*k, created}, ok && d.ok()
+}
+
 // EnrolledKey returns the key of an enrolled key.
 func EnrolledKey(key string) []byte { return append([]byte{PrefixIdentity, IdentityEnrolled}, key...) }
 
@@ -104,7 +130,12 @@ func EncodeEnrolled(k *cfs.Enrolled) []byte {
 	e.u16(uint16(k.Node))
 	e.u64(uint64(k.AtNS))
 	e.bytes([]byte(k.Name))
-	e.optionalGrant(k.Grant)
+	if k.Token == "" {
+		e.optionalGrant(k.Grant)
+	} else {
+		e.u64(uint64(k.Grant))
+		e.bytes([]byte(k.Token))
+	}
 	return e.b
 }
 
@@ -112,7 +143,12 @@ func EncodeEnrolled(k *cfs.Enrolled) []byte {
 func DecodeEnrolled(key string, b []byte) (*cfs.Enrolled, bool) {
 	d := newDecoder(b)
 	k := &cfs.Enrolled{Key: key, Role: cfs.Role(d.u8()), Node: cfs.NodeID(d.u16()), AtNS: int64(d.u64()), Name: string(d.bytes())}
-	k.Grant = d.optionalGrant()
+	if len(d.b) > 8 {
+		k.Grant, k.Token = cfs.GrantID(d.u64()), string(d.bytes())
+		d.bad = d.bad || k.Token == "" || len(k.Token) > maxTokenID
+	} else {
+		k.Grant = d.optionalGrant()
+	}
 	return k, d.ok() && ValidEnrolled(k)
 }
 

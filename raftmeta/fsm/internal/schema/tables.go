@@ -165,6 +165,8 @@ func validIdentity(k, v []byte) bool {
 	case IdentityGrant:
 		g, ok := DecodeGrant(v)
 		return ok && bytes.Equal(k, GrantKey(g.ID))
+	case identityFleet:
+		return succeeded(DecodeFleet(id, v))
 	case identityAncestor:
 		return len(k) == 10 && empty(k, v)
 	case identityFormerVolume:
