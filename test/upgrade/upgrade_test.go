@@ -137,6 +137,10 @@ func (c *upgradeCluster) wantStatus(level cfs.Level, upgraded int) {
 	if !ok {
 		c.t.Fatalf("want level %d with %d upgraded servers, got:\n%s", level, upgraded, out)
 	}
+	out, err = c.admin(harness.Binary(c.t), "health")
+	if err != nil || strings.Contains(out, "mixed-versions") != (0 < upgraded && upgraded < c.Nodes()) || strings.Contains(out, "upgrade-unfinished") != doc.Ready {
+		c.t.Fatalf("at level %d with %d upgraded servers, the failing checks are (error: %v):\n%s", level, upgraded, err, out)
+	}
 }
 
 // finish runs "upgrade finish" once the leader reaches every server. After a restart, the leader
