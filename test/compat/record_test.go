@@ -88,6 +88,10 @@ func TestRecord(t *testing.T) {
 			a.run("health unmute", "clock-skew")
 			a.run("health mute", "device-grown", "--note", "recorded")
 		}
+		if bytes.Contains(run(t, "cfs", "admin", "volume", "create", "--help"), []byte("--scratch")) {
+			a.run("volume create", "--scratch", "/scratch-volume")
+			a.run("token create", "--role", "client", "--uses", "100", "--ttl", "30d")
+		}
 		must(t, c.Stop(ctx))
 
 		c = startCluster(t, dir)
