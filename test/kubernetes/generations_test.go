@@ -196,3 +196,29 @@ func TestCSILostCluster(t *testing.T) {
 	must(t, errors.Join(d.unpublish(busy, "writer"), d.unpublish(idle, "stuck")))
 	d.awaitLog("may be lost.*/writer .*no daemon")
 }
+
+// TestCSIOutageAbortsNoMount restarts the mounts pod during an outage that outlasts --abort-after.
+func TestCSIOutageAbortsNoMount(t *testing.T) {
+	testkit.Long(t)
+	testkit.Exhaustive(t)
+	if inNamespaces(t) {
+		return
+	}
+	d := startDriver(t)
+	id := d.create("volume", 1<<20, "")
+	must(t, d.publish(id, "old"))
+	must(t, os.WriteFile(d.path("old", "f"), []byte("kept"), 0o644))
+	d.replaceMounts("--options=noatime")
+	must(t, d.publish(id, "new"))
+	d.awaitLog("holding the mount's connection.*" + class + ".1")
+	must(t, stop(d.mounts, syscall.SIGTERM))
+
+	must(t, d.cluster.KillAll())
+	d.abortAfter = "15s"
+	ready := d.launchMounts(d.nodeToken, "--options=noatime")
+	d.awaitLog("(?s)(cannot start the daemon of [^ ]*/" + class + `".*){2}`) // Each attempt takes 10 s.
+	must(t, d.cluster.StartAll(t.Context()))
+	d.awaitFile(ready)
+	awaitContent(t, d.path("old", "f"), "kept")
+	awaitContent(t, d.path("new", "f"), "kept")
+}

@@ -98,6 +98,7 @@ func (s *supervisor) tend(m *mount) {
 	m.takeOver = m.takeOver && m.served
 	m.awaited = m.awaited && m.takeOver
 	mayRetire := s.lead != nil && (!m.released || time.Since(s.ledAt) > releasedGrace)
+	overdue := func(since time.Time) bool { return !since.IsZero() && time.Since(since) > s.AbortAfter }
 	switch {
 	case s.isOwn(m):
 		if !m.served || m.takeOver || m.hasDaemon() && m.daemon.lacksMetrics && isFree(s.own.settings.Metrics) {
@@ -105,7 +106,7 @@ func (s *supervisor) tend(m *mount) {
 		}
 	case mayRetire && (!m.mounted || isIdle(m.entry)):
 		s.retire(m, isIdle)
-	case mayRetire && s.live && !m.orphanedAt.IsZero() && time.Since(m.orphanedAt) > s.AbortAfter:
+	case mayRetire && overdue(m.orphanedAt) && overdue(s.liveSince): // An outage does not count.
 		s.retire(m, func(entry mountinfo.Mount) bool {
 			if mountkeep.Served(entry.Dev) {
 				return false

@@ -40,7 +40,7 @@ type supervisor struct {
 	lead      *generation.Lead // nil unless it leads
 	ledAt     time.Time        // zero until it has led
 	standsBy  bool
-	live      bool // the current generation's session is
+	liveSince time.Time // of the current generation's session, or zero
 	ready     bool
 	mounts    map[int]*mount
 	stopError error
@@ -166,8 +166,13 @@ func (s *supervisor) reportReadiness() error {
 	if err != nil {
 		return err
 	}
-	s.live = s.mounts[current].isLive()
-	ready := s.live && !s.ledAt.IsZero()
+	live := s.mounts[current].isLive()
+	if !live {
+		s.liveSince = time.Time{}
+	} else if s.liveSince.IsZero() {
+		s.liveSince = time.Now()
+	}
+	ready := live && !s.ledAt.IsZero()
 	for _, m := range s.mounts {
 		ready = ready && (s.ready || !m.awaited)
 	}
