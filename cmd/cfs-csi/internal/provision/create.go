@@ -114,6 +114,11 @@ func (p *Provisioner) Create(ctx context.Context, req Request) (int64, error) {
 	if err != nil || req.isClone() {
 		p.wakeCollector()
 	}
+	if errors.Is(err, cfs.Exists) { // Another controller may have served the same request.
+		if v, findErr := p.find(ctx, req.Volume); findErr == nil && req.matches(v.record) {
+			return v.Bytes, nil
+		}
+	}
 	return b.size, err
 }
 
