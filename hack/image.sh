@@ -3,6 +3,7 @@
 #
 # Builds the CSI driver's image for this machine's architecture. The mount's guard needs a shell,
 # which comes from Debian's busybox-static, or from the static program that BUSYBOX names.
+# PROGRAMS names a directory with cfs and cfs-csi, to use instead of building them.
 set -euo pipefail
 (($#)) || { echo "usage: $0 FILE [NAME:TAG]" >&2; exit 2; }
 out=$(realpath -m "$1")
@@ -26,7 +27,11 @@ for applet in $("$root/bin/busybox" --list); do
 done
 install -d -m 1777 "$root/tmp"
 install -D -m 644 -t "$root/usr/share/doc/claudefs" LICENSE
-CGO_ENABLED=0 go build -trimpath -ldflags=-w -o "$root/bin/" ./cmd/cfs ./cmd/cfs-csi
+if [[ -n ${PROGRAMS:-} ]]; then
+  install "$PROGRAMS/cfs" "$PROGRAMS/cfs-csi" "$root/bin"
+else
+  CGO_ENABLED=0 go build -trimpath -ldflags=-w -o "$root/bin/" ./cmd/cfs ./cmd/cfs-csi
+fi
 
 mkdir -p "${out%/*}"
 hack/oci-archive.sh "$root" "$name" /bin/cfs-csi >"$out"

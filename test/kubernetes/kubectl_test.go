@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	image = "localhost/claudefs:test"
+	image         = "localhost/claudefs:test"
+	releasedImage = "localhost/claudefs:released"
 	// classPoint is where the chart mounts the class, in the node's private /var/lib.
 	classPoint = "/var/lib/claudefs-csi/mounts/" + class
 )
@@ -80,10 +81,15 @@ func inPod(t *testing.T, pod, script string) string {
 
 func chart(t *testing.T) string { return filepath.Join(testkit.Root(t), "packaging/helm/claudefs") }
 
-// helm installs or upgrades the chart.
+// helm upgrades to the current chart.
 func helm(t *testing.T, args ...string) {
 	t.Helper()
-	harness.Output(t, "helm", append([]string{"upgrade", "--install", "--reuse-values", "-n", "claudefs", "--create-namespace", "claudefs", chart(t)}, args...)...)
+	helmWith(t, chart(t), args...)
+}
+
+func helmWith(t *testing.T, chart string, args ...string) {
+	t.Helper()
+	harness.Output(t, "helm", append([]string{"upgrade", "--install", "--reuse-values", "-n", "claudefs", "--create-namespace", "claudefs", chart}, args...)...)
 }
 
 func awaitRollout(t *testing.T) {

@@ -1,7 +1,6 @@
 package kubernetes
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -34,47 +33,48 @@ func TestKubernetes(t *testing.T) {
 	}
 	if os.Getenv(harness.StageEnv) != "node" {
 		testkit.NeedFUSE(t)
+		testkit.Build(t, "cfs-conduit")
+		buildReleasedImage(t)
 		script := filepath.Join(testkit.Root(t), "hack/kubernetes-node.sh")
 		must(t, harness.StageCommand(t, "node", script, *depsDir, harness.TempDir(t)).Run())
 		return
 	}
-	c, controllerToken, nodeToken := startCluster(t)
+	sites := startSites(t)
+	c := sites.A
+	controllerToken, nodeToken := createClass(t, c)
 	defer func() {
 		if t.Failed() {
 			logPods(t)
 		}
 	}()
 	kubectl(t, "wait --timeout=2m --for=create node/node1")
-	// The controller gets the wrong token at first.
-	helm(t, "-f", writeYAML(t, `
+	helmWith(t, releasedChart(t), "-f", writeYAML(t, `
 image: %s
 servers: [%s]
 controllerToken: %s
 classes:
   - {name: %s, path: %s, token: %s, cacheDir: /var/lib/cache, options: [noatime]}
 sidecars: {provisioner: "localhost/provisioner:test", resizer: "localhost/resizer:test", snapshotter: "localhost/snapshotter:test"}`,
-		image, strings.Join(c.Addrs(), ", "), nodeToken, class, classDir, nodeToken))
-	testkit.EventuallyWithin(t, 2*time.Minute, "the controller has refused its token", func() bool {
-		return strings.Contains(kubectl(t, "get pods -n claudefs -l app=claudefs-controller -o yaml"), "exitCode: 1")
-	})
-	helm(t, "--set", "controllerToken="+controllerToken)
+		releasedImage, strings.Join(c.Addrs(), ", "), controllerToken, class, classDir, nodeToken))
 	awaitRollout(t)
 	createClaim(t, "work", "4Gi", "")
 	data := startPod(t, "worker", "work")
 
+	checkUpgradeFromRelease(t, data)
 	t.Run("values", checkValues)
+	t.Run("secrets", func(t *testing.T) { checkControllerSecrets(t, c, nodeToken) })
 	t.Run("claims", checkClaims)
 	t.Run("static", checkStaticClaim)
 	t.Run("rates", checkRates)
 	t.Run("upgrades", func(t *testing.T) { checkUpgrades(t, data) })
 	t.Run("crashes", func(t *testing.T) { checkCrashes(t, data) })
+	t.Run("grant", func(t *testing.T) { checkNewGrant(t, c, data) })
+	t.Run("failover", func(t *testing.T) { checkFailover(t, sites) })
 
 	kubectl(t, "delete --timeout=2m pods,pvc,volumesnapshots --all")
-	awaitNoVolumes(t, c)
+	awaitNoVolumes(t, sites.B)
 	testkit.Eventually(t, "Kubernetes has no volumes", func() bool { return kubectl(t, "get pv,volumesnapshotcontents -o name") == "" })
-	if mounts := harness.Output(t, "findmnt", "-rno", "TARGET", "-t", "fuse.cfs"); strings.TrimSpace(mounts) != classPoint {
-		t.Errorf("want only the class's mount, got:\n%s", mounts)
-	}
+	awaitOnlyMount(t, classPoint+".2")
 }
 
 func daemon(t *testing.T) int { return onlyProcess(t, "mount", classPoint, "--foreground") }
@@ -85,6 +85,8 @@ func checkValues(t *testing.T) {
 		out, _ := exec.Command("helm", "template", chart(t), "-f", values).CombinedOutput()
 		harness.WantText(t, string(out), "two classes have the "+field)
 	}
+	values := writeYAML(t, "image: i\nservers: [s]\ntls: false\nclasses: [{name: a, path: /a}]\nupdateStrategy: {mounts: {type: OnDelete}}")
+	harness.WantText(t, harness.Output(t, "helm", "template", chart(t), "-f", values), `{"type":"OnDelete"}`, `{"maxUnavailable":"10%"}`)
 	for field, want := range map[string]string{
 		"commitOnClose: true": "--commit-on-close=true", "commitOnClose: false": "--commit-on-close=false", "options: []": "",
 	} {
@@ -100,6 +102,8 @@ func checkClaims(t *testing.T) {
 	const fill = "dd if=/dev/urandom of=f bs=1M count=40 2>&1"
 	createClaim(t, "source", "32Mi", "")
 	startPod(t, "source", "source")
+	volume := filepath.Join(classPoint, kubectl(t, "get pvc/source -o jsonpath={.spec.volumeName}"))
+	harness.WantText(t, claimRecord(t, volume), `"namespace":"default","claim":"source"`)
 	harness.WantText(t, inPod(t, "source", "df -k .; "+fill+" || stat -c %u:%g f"), " 32768 ", "quota exceeded", "1000:2000")
 	kubectl(t, `patch pvc/source -p {"spec":{"resources":{"requests":{"storage":"128Mi"}}}}`)
 	await(t, "pvc/source", ".status.capacity.storage", "128Mi")
@@ -205,10 +209,7 @@ func checkUpgrades(t *testing.T, data string) {
 		if daemon(t) == old {
 			t.Fatal("the upgrade has not replaced the daemon")
 		}
-		_, err := locked.WriteString("x")
-		must(t, cmp.Or(err, locked.Sync()))
-		other := posixcheck.Open(t, data+"/lock", os.O_RDWR, 0)
-		posixcheck.WantErrno(t, "a second lock", unix.Flock(int(other.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK)
+		wantLocked(t, locked)
 	}
 }
 

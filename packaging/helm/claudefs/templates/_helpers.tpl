@@ -19,3 +19,16 @@ automountServiceAccountToken: false
 {{ toYaml . }}
 {{- end }}
 {{- end }}
+
+{{/* "helm upgrade --reuse-values" omits the defaults of new values, so templates supply them. */}}
+{{- define "claudefs.identitySecret" -}}
+{{ .Values.controllerIdentitySecret | default "claudefs-controller-identity" }}
+{{- end }}
+
+{{/* The probe of a socket does not involve the cluster, so an outage restarts nothing. */}}
+{{- define "claudefs.probe" -}}
+exec: {command: [cfs-csi, probe, --socket={{ . }}]}
+periodSeconds: 30
+timeoutSeconds: 30
+failureThreshold: 4
+{{- end }}

@@ -1,10 +1,14 @@
+{{- $port := get (.Values.metrics | default dict) "controllerPort" }}
+{{- /* Sidecars on one node would have the same name in their elections. */}}
+{{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (dict "app" "claudefs-controller")) }}
+{{- $pod := dict "affinity" (dict "podAntiAffinity" (dict "requiredDuringSchedulingIgnoredDuringExecution" (list $apart))) }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: claudefs-controller
 spec:
-  # Two controllers would collect each other's unfinished clones.
-  replicas: 1
+  replicas: {{ hasKey .Values "controllerReplicas" | ternary .Values.controllerReplicas 1 }}
+  # A controller of release 0.3.0 would collect the unfinished clones of another.
   strategy: {type: Recreate}
   selector:
     matchLabels: {app: claudefs-controller}
@@ -15,7 +19,7 @@ spec:
       annotations: {checksum/token: {{ .Values.controllerToken | default "" | sha256sum | quote }}}
     spec:
       {{- include "claudefs.pod" . | nindent 6 }}
-      {{- with .Values.controllerPod }}{{ toYaml . | nindent 6 }}{{ end }}
+      {{- mergeOverwrite $pod (.Values.controllerPod | default dict) | toYaml | nindent 6 }}
       serviceAccountName: claudefs-controller
       securityContext: {runAsUser: 65532, runAsGroup: 65532}
       containers:
@@ -31,15 +35,20 @@ spec:
             {{- if .Values.tls }}
             - --token=@/token/token
             - --identity-dir=/identity
-            - --identity-secret=claudefs-controller-identity
+            - --identity-secret={{ include "claudefs.identitySecret" . }}
             {{- else }}
             - --tls=off
             {{- end }}
+          {{- with $port }}
+            - --metrics=:{{ . }}
+          ports: [{name: metrics, containerPort: {{ . }}}]
+          {{- end }}
           startupProbe:
             exec: {command: [test, -S, /csi/csi.sock]}
             periodSeconds: 2
             timeoutSeconds: 10
             failureThreshold: 60
+          livenessProbe: {{ include "claudefs.probe" "/csi/csi.sock" | nindent 12 }}
           volumeMounts:
             - {name: socket, mountPath: /csi}
             - {name: identity, mountPath: /identity}
@@ -52,7 +61,10 @@ spec:
             - --csi-address=/csi/csi.sock
             - --timeout=1m
             - --retry-interval-max=10s
-            {{- if eq $name "resizer" }}
+            - --leader-election
+            {{- if eq $name "provisioner" }}
+            - --extra-create-metadata
+            {{- else if eq $name "resizer" }}
             - --handle-volume-inuse-error=false
             {{- else if eq $name "snapshotter" }}
             - --feature-gates=CSIVolumeGroupSnapshot=false
@@ -64,4 +76,4 @@ spec:
       volumes:
         - {name: socket, emptyDir: {}}
         - {name: identity, emptyDir: {medium: Memory}}
-        - {name: token, secret: {secretName: claudefs-controller-token, optional: {{ not .Values.tls }}}}
+        - {name: token, secret: {secretName: {{ .Values.controllerTokenSecret | default "claudefs-controller-token" | quote }}, optional: {{ not .Values.tls }}}}

@@ -5,8 +5,7 @@ metadata:
   name: claudefs-mounts
 spec:
   # The old pod runs until the new one has taken over its mounts.
-  updateStrategy:
-    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+  updateStrategy: {{ get (.Values.updateStrategy | default dict) "mounts" | default (dict "rollingUpdate" (dict "maxSurge" "10%" "maxUnavailable" 0)) | toJson }}
   selector:
     matchLabels: {app: claudefs-mounts}
   template:
@@ -46,6 +45,7 @@ spec:
             {{- end }}
           resources: {{ .resources | default dict | toJson }}
           securityContext: {privileged: true}
+          # Ready means a live session. There is no liveness probe: a restart could lose dirty data.
           readinessProbe:
             exec: {command: [test, -e, /ready]}
             periodSeconds: 3
@@ -53,6 +53,7 @@ spec:
           volumeMounts:
             - {name: state, mountPath: {{ $state }}, mountPropagation: Bidirectional}
             - {name: run, mountPath: /run/claudefs}
+            - {name: pods, mountPath: /pods, mountPropagation: HostToContainer} # to see which mounts are in use
             - {name: sys, mountPath: /sys} # to raise the read-ahead
             - {name: tokens, mountPath: /tokens}
             {{- if .cacheDir }}
@@ -63,7 +64,17 @@ spec:
         - {name: state, hostPath: {path: {{ $state }}, type: DirectoryOrCreate}}
         - {name: run, hostPath: {path: /run/claudefs, type: DirectoryOrCreate}}
         - {name: sys, hostPath: {path: /sys, type: Directory}}
-        - {name: tokens, secret: {secretName: claudefs-node-tokens, defaultMode: 0400, optional: {{ not .Values.tls }}}}
+        - {name: pods, hostPath: {path: {{ clean .Values.kubeletDir }}/pods, type: Directory}}
+        - name: tokens
+          projected:
+            defaultMode: 0400
+            sources:
+              - secret: {name: claudefs-node-tokens, optional: {{ not .Values.tls }}}
+              {{- range .Values.classes }}
+              {{- if and $.Values.tls .tokenSecret }}
+              - secret: {name: {{ quote .tokenSecret }}, items: [{key: token, path: {{ quote .name }}}]}
+              {{- end }}
+              {{- end }}
         {{- range .Values.classes }}
         {{- if .cacheDir }}
         - {name: cache-{{ .name }}, hostPath: {path: {{ quote .cacheDir }}, type: DirectoryOrCreate}}

@@ -1,8 +1,10 @@
+{{- $port := get (.Values.metrics | default dict) "pluginPort" }}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: claudefs-plugin
 spec:
+  updateStrategy: {{ get (.Values.updateStrategy | default dict) "plugin" | default (dict "rollingUpdate" (dict "maxUnavailable" "10%")) | toJson }}
   selector:
     matchLabels: {app: claudefs-plugin}
   template:
@@ -20,6 +22,16 @@ spec:
             - --node-name=$(NODE_NAME)
             - --mount-dir={{ .Values.stateDir }}/mounts
             - --linger=1m
+          {{- with $port }}
+            - --metrics=:{{ . }}
+          ports: [{name: metrics, containerPort: {{ . }}}]
+          {{- end }}
+          startupProbe:
+            exec: {command: [cfs-csi, probe, --socket=/registry/csi.claudefs.io.sock]}
+            periodSeconds: 2
+            timeoutSeconds: 30
+            failureThreshold: 60
+          livenessProbe: {{ include "claudefs.probe" "/registry/csi.claudefs.io.sock" | nindent 12 }}
           env:
             - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
           securityContext: {privileged: true}

@@ -22,7 +22,8 @@ kind: Role
 metadata:
   name: claudefs-controller
 rules:
-  - {apiGroups: [""], resources: [secrets], resourceNames: [claudefs-controller-identity], verbs: [get, patch]}
+  - {apiGroups: [""], resources: [secrets], resourceNames: [{{ include "claudefs.identitySecret" . | quote }}], verbs: [get, patch]}
+  - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, list, watch, create, update]}
 {{- range list "ClusterRole" "Role" }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
