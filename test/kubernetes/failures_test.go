@@ -55,10 +55,17 @@ func checkChangedToken(t *testing.T, d *driver) {
 	if dirs, _ := filepath.Glob(d.path("identity*")); len(dirs) != 1 {
 		t.Errorf("the node keeps the administrator's certificate: %q", dirs)
 	}
-	spent := newToken(t, d.cluster, "--grant", "k8s")
-	harness.Output(t, harness.Binary(t), "admin", "enrol", "--server", d.servers[0], "--token", spent, "--identity-dir", t.TempDir())
+	spent := func(grant string) string {
+		token := newToken(t, d.cluster, "--grant", grant)
+		harness.Output(t, harness.Binary(t), "admin", "enrol", "--server", d.servers[0], "--token", token, "--identity-dir", t.TempDir())
+		return token
+	}
 	must(t, stop(d.mounts, syscall.SIGTERM))
-	d.awaitFile(d.launchMounts(spent))
+	harness.Admin(t, d.cluster, "grant", "create", "readers", "--ro", classDir)
+	d.launchMounts(spent("readers"))
+	d.awaitLog("already used.*gives other access")
+	must(t, stop(d.mounts, syscall.SIGTERM))
+	d.awaitFile(d.launchMounts(spent("k8s")))
 	d.awaitLog("keeping the certificate")
 }
 

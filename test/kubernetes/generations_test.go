@@ -216,7 +216,7 @@ func TestCSIOutageAbortsNoMount(t *testing.T) {
 	must(t, d.cluster.KillAll())
 	d.abortAfter = "15s"
 	ready := d.launchMounts(d.nodeToken, "--options=noatime")
-	d.awaitLog("(?s)(cannot start the daemon of [^ ]*/" + class + `".*){2}`) // Each attempt takes 10 s.
+	d.awaitLog("(?s)(cannot start the daemon of [^ ]*/" + class + `".*){2}`) // 10 s each
 	must(t, d.cluster.StartAll(t.Context()))
 	d.awaitFile(ready)
 	awaitContent(t, d.path("old", "f"), "kept")

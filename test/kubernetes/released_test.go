@@ -53,8 +53,8 @@ func TestCSIUpgrade(t *testing.T) {
 	})
 }
 
-// TestCSIClassChangeAtUpgrade replaces the mounts of a release with ones that have other options and
-// another token, both by a takeover and after the old pod has exited.
+// TestCSIClassChangeAtUpgrade replaces the mounts of a release with ones that have other options
+// and another token, both by a takeover and after the old pod has exited.
 func TestCSIClassChangeAtUpgrade(t *testing.T) {
 	testkit.Long(t)
 	testkit.Exhaustive(t)

@@ -77,8 +77,11 @@ func (e enrolment) identify(ctx context.Context, previous string) (string, error
 	if cfs.KindOf(err) != cfs.Denied || !isOfCluster(previous, token) {
 		return "", err
 	}
+	if keepErr := e.run(ctx, identity.Ensure, previous); keepErr != nil {
+		return "", fmt.Errorf("%w; and the previous certificate cannot be kept: %w", err, keepErr)
+	}
 	e.log.Warn("cannot use the new token; keeping the certificate", "err", err)
-	return previous, e.run(ctx, identity.Ensure, previous)
+	return previous, nil
 }
 
 // isOfCluster reports whether the certificate in a directory comes from the token's cluster.
