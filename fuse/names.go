@@ -27,9 +27,8 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *gofuse.InHeader, name st
 		a, err = fs.namespace.Lookup(r, k.dir, name)
 	}
 	if cfs.KindOf(err) == cfs.NotFound && k.dir.MayInherit(name) {
-		// The kernel would refuse to create a real entry in place of one that it has found.
-		if k.dir.IsSnapshot() || !inMkdir(r.pid) {
-			a, err = fs.lookupInherited(r, h, k)
+		if a, err = fs.lookupInherited(r, h, k); err == nil && fs.replacedViews.hides(a.Ino, r.pid) {
+			err = cfs.NotFound
 		}
 	} else if cfs.KindOf(err) == cfs.NotFound {
 		if ttl := fs.entryTimeout(r, k, 0); ttl > 0 {
@@ -39,7 +38,7 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *gofuse.InHeader, name st
 		}
 	}
 	if err == nil {
-		fs.replacedViews.forget(a.Ino)
+		fs.replacedViews.found(a.Ino, r.pid)
 		fs.fillEntry(r, out, k, &a)
 	}
 	return r.end(err)
@@ -76,7 +75,7 @@ func (fs *fileSystem) make(r *request, h *gofuse.InHeader, name string, mode, um
 	} else {
 		err = fs.rechecker.checkPath(r, changeEntries, 0)
 	}
-	if err == nil && mode&cfs.ModeType != cfs.ModeDir {
+	if err == nil {
 		err = fs.replacedViews.replace(r, h)
 	}
 	if err != nil {

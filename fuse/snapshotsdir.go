@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"slices"
 	"sync"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -12,10 +13,10 @@ import (
 // the snapshots of ancestors. A program such as rsync finds that view, takes it for its own
 // directory, and writes to it. The view is then replaced with a real directory, for which its node
 // is a stand-in.
-//
-// mkdir(2) in a view stays an error, because the result would look like a new snapshot.
 type replacedViews struct {
-	real sync.Map // cfs.Ino by the node of the view, while the kernel has that
+	// These are by the node of a view, while the kernel has that.
+	real   sync.Map // the cfs.Ino that has replaced it
+	finder sync.Map // the thread that has looked it up last
 }
 
 // splitNode is like the function, but also resolves a view that has been replaced.
@@ -28,10 +29,30 @@ func (v *replacedViews) splitNode(node uint64) (cfs.Ino, standInTag) {
 	return splitNode(node)
 }
 
-// forget is called if the kernel has evicted a node, or a lookup has found it again.
+// hides reports whether a lookup must not find a view, because the kernel would then refuse to
+// create a directory of that name. A thread that has found the view before is creating one within
+// it.
+func (v *replacedViews) hides(node cfs.Ino, tid uint32) bool {
+	if !node.IsSnapshotsDir() {
+		return false
+	}
+	last, _ := v.finder.Load(node)
+	return last != tid && inMkdir(tid)
+}
+
+// found records that a lookup has returned a node.
+func (v *replacedViews) found(node cfs.Ino, tid uint32) {
+	if node.IsSnapshotsDir() {
+		v.real.Delete(node)
+		v.finder.Store(node, tid)
+	}
+}
+
+// forget records that the kernel has evicted a node.
 func (v *replacedViews) forget(node cfs.Ino) {
 	if node.IsSnapshotsDir() {
 		v.real.Delete(node)
+		v.finder.Delete(node)
 	}
 }
 
@@ -50,9 +71,19 @@ func (v *replacedViews) replace(r *request, h *gofuse.InHeader) error {
 	if err != nil || parent.HasSnapshots {
 		return gone(err)
 	}
+	view, err := fs.inodes.GetAttr(r, r.node)
+	if err != nil {
+		return gone(err)
+	}
+	// The caller has seen the attributes of the view, and does not set those that it wants to keep.
 	caller := cred(h)
 	caller.Groups, caller.Enforce = groupsOf(r.credThread()), true
-	a, err := fs.namespace.Create(r, caller, dir, cfs.SnapshotsDirName, cfs.ModeDir|parent.Mode&0o1777, 0, "", true)
+	if caller.UID == 0 {
+		caller = cfs.Cred{UID: view.UID, GID: view.GID}
+	} else if slices.Contains(caller.Groups, view.GID) {
+		caller.Groups, caller.GID = append(caller.Groups, caller.GID), view.GID
+	}
+	a, err := fs.namespace.Create(r, caller, dir, cfs.SnapshotsDirName, view.Mode, 0, "", true)
 	if cfs.KindOf(err) == cfs.Exists { // The kernel has not checked its permissions.
 		return cfs.E("replace "+cfs.SnapshotsDirName, cfs.Stale, err)
 	} else if err != nil {

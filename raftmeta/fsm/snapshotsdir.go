@@ -69,7 +69,7 @@ func (d *snapshotsDir) attr() cfs.Attr {
 	dir := d.path[0]
 	a := cfs.Attr{Ino: dir.Ino.SnapshotsDir(), Mode: cfs.ModeDir | 0o555, Nlink: 1, Size: cfs.BlockSize, Map: 1, Volume: dir.Volume, BtimeNS: dir.BtimeNS}
 	if !dir.HasSnapshots { // Its users may replace it with a real directory by writing to it.
-		a.UID, a.GID, a.Mode = dir.UID, dir.GID, a.Mode|dir.Mode&0o222
+		a.UID, a.GID, a.Mode = dir.UID, dir.GID, a.Mode|dir.Mode&0o1222
 	}
 	for _, n := range d.path {
 		a.Gen, a.CtimeNS = max(a.Gen, n.Gen), max(a.CtimeNS, n.CtimeNS)
