@@ -154,6 +154,7 @@ func (t *tx) moved(n *schema.Inode, from cfs.VolumeID, to *schema.Inode) {
 	if from != to.Volume || t.features().volumes && t.Counter(schema.Relabelling) != 0 {
 		t.relabel(n, to.Volume)
 	}
+	t.movedAncestor(n, to)
 }
 
 // maxLinkLooks bounds the names of a file that are examined for their volumes.

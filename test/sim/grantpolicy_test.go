@@ -73,6 +73,17 @@ func TestGrantKeepsThePermissionsAboveIt(t *testing.T) {
 		r.must(w.steady[0].SetAttr(ctx, root, top, cfs.SetMode, cfs.Attr{Mode: 0o700}))
 		r.await("the mode excludes both", 10*time.Second, func() bool { return !reaches(member) && !reaches(outsider) })
 		w.wantWarnings("grant")
+
+		trusted := w.steady[0]
+		r.must(trusted.SetAttr(ctx, root, top, cfs.SetMode, cfs.Attr{Mode: 0o755}))
+		r.must(trusted.SetXattr(ctx, root, top, cfs.XattrACLAccess, perm.ModeACL(0o755).Encode(), 0))
+		r.await("the mode admits all", 10*time.Second, func() bool { return reaches(outsider) })
+		vault, err := trusted.Mkdir(ctx, root, top, "vault", 0o700)
+		r.must(err)
+		r.must(trusted.Rename(ctx, root, top, "own", vault, "own", 0))
+		r.await("the new parent excludes all", 10*time.Second, func() bool { return !reaches(outsider) })
+		r.must(trusted.SetAttr(ctx, root, vault, cfs.SetMode, cfs.Attr{Mode: 0o711}))
+		r.await("the new parent admits all", 10*time.Second, func() bool { return reaches(outsider) })
 	})
 }
 
