@@ -194,5 +194,8 @@ func snapshotAction(set *wirepb.SnapshotHolding, snapshots []Snapshot) SpaceActi
 	if len(snapshots) > 1 {
 		step = `Delete as many as needed, the oldest with "cfs admin snapshot delete %s %s".`
 	}
+	if set.Holding.GetFreed() < set.Holding.GetBytes() {
+		step += " Other snapshots, backups or packs hold some of it too, and are listed afterwards."
+	}
 	return newAction(spaceSnapshots, units.Count(len(snapshots), "snapshot")+" of "+dir, set.Holding, fmt.Sprintf(step, dir, name))
 }
