@@ -55,7 +55,13 @@ function Volumes({ volumes }: { volumes: Volume[] }) {
             </a>
           ),
         },
-        { title: "State", value: (v) => v.state, cell: (v) => <StateBadge state={v.state} /> },
+        {
+          title: "State",
+          value: (v) => v.state,
+          cell: (v) => (
+            <StateBadge state={v.state === "ready" && v.scratch ? "scratch" : v.state} />
+          ),
+        },
         numberColumn("Used", (v) => v.used_bytes, bytes),
         {
           title: "Quota",
