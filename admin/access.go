@@ -56,7 +56,7 @@ func (o TokenOptions) request(ctx context.Context, c *Client) (*wirepb.Admin, er
 		return req, nil
 	}
 	// An older leader would ignore the options, and create a token for the whole cluster.
-	if err := c.checkTenantsLevel(ctx, "tokens with a grant, a label or several uses"); err != nil || o.Grant == "" {
+	if err := c.checkLevel(ctx, "tokens with a grant, a label or several uses", cfs.LevelTenants); err != nil || o.Grant == "" {
 		return req, err
 	}
 	grants, _, err := c.accessRules(ctx)

@@ -67,16 +67,16 @@ func (c *Client) grantNames(ctx context.Context) (func(cfs.GrantID) string, erro
 	}, err
 }
 
-// checkTenantsLevel returns an error unless the cluster has cfs.LevelTenants. An older leader
-// could not explain that.
-func (c *Client) checkTenantsLevel(ctx context.Context, what string) error {
+// checkLevel returns an error unless the cluster has a feature level. An older leader could not
+// explain that.
+func (c *Client) checkLevel(ctx context.Context, what string, level cfs.Level) error {
 	if err := c.awaitVolumes(ctx); err != nil && !errors.Is(err, cfs.Unsupported) {
 		return err
 	}
 	m, err := c.conn().BriefMap(ctx)
-	if err == nil && m.Level < cfs.LevelTenants {
+	if err == nil && m.Level < level {
 		err = cfs.Errorf("", cfs.Unsupported, `%s need feature level %d, but the cluster is at level %d: upgrade every server, then run "cfs admin upgrade finish"`,
-			what, cfs.LevelTenants, m.Level)
+			what, level, m.Level)
 	}
 	return err
 }
@@ -128,7 +128,7 @@ func (c *Client) RemoveGrant(ctx context.Context, name string) (string, error) {
 }
 
 func (c *Client) changeGrant(ctx context.Context, verb wire.Verb, g Grant) (string, error) {
-	if err := c.checkTenantsLevel(ctx, "grants"); err != nil {
+	if err := c.checkLevel(ctx, "grants", cfs.LevelTenants); err != nil {
 		return "", err
 	}
 	want := cfs.Grant{Name: g.Name, Limit: cfs.RateLimit(g.Limit)}
@@ -160,7 +160,7 @@ func (c *Client) ClientLimits(ctx context.Context) ([]ClientLimit, error) {
 
 // SetClientLimit replaces the rate limit of a key. Its clients follow within a second.
 func (c *Client) SetClientLimit(ctx context.Context, l ClientLimit) (string, error) {
-	if err := c.checkTenantsLevel(ctx, "rate limits"); err != nil {
+	if err := c.checkLevel(ctx, "rate limits", cfs.LevelTenants); err != nil {
 		return "", err
 	}
 	return c.execute(ctx, wire.VerbClientLimitSet, &wirepb.Admin{Text: l.Key, Limit: wire.RateLimitToPB(cfs.RateLimit(l.Limit))})

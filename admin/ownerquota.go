@@ -12,7 +12,7 @@ import (
 // SetOwnerQuota replaces the quota of a user or group in the volume at a path; see cfs.OwnerQuota
 // and cfs.DefaultOwner. The first one makes the volume count its existing files, which Wait covers.
 func (c *Client) SetOwnerQuota(ctx context.Context, dir string, o cfs.OwnerQuota, opt Options) error {
-	if err := c.checkTenantsLevel(ctx, "user and group quotas"); err != nil {
+	if err := c.checkLevel(ctx, "user and group quotas", cfs.LevelTenants); err != nil {
 		return err
 	}
 	v, err := c.volumeAt(ctx, dir)

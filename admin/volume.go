@@ -33,12 +33,14 @@ type Volume struct {
 	Snapshots   uint32       `json:"snapshots"`    // of its own directories
 	// Scratch is set if the snapshots and file backups of the directories above it leave it out.
 	Scratch bool `json:"scratch"`
+	// InheritsQuotas is set if the user and group quotas above it count its files, as after a grant.
+	InheritsQuotas bool `json:"inherits_quotas"`
 }
 
 func newVolume(v *cfs.Volume) *Volume {
 	return &Volume{
 		ID: v.ID, Parent: v.Parent, Path: v.Path, Ino: v.Root, State: v.State.String(), UsedBytes: v.Bytes, UsedInodes: v.Inodes,
-		QuotaBytes: v.Quota.Bytes, QuotaInodes: v.Quota.Inodes, Snapshots: v.Snapshots, Scratch: v.ScratchSince != 0,
+		QuotaBytes: v.Quota.Bytes, QuotaInodes: v.Quota.Inodes, Snapshots: v.Snapshots, Scratch: v.ScratchSince != 0, InheritsQuotas: v.Inherits,
 	}
 }
 
@@ -147,10 +149,36 @@ func (c *Client) eachVolume(ctx context.Context, fn func(*cfs.Volume)) error {
 // complete once the state is "ready". If the directory is a volume, the error is of kind
 // cfs.Exists.
 func (c *Client) CreateVolume(ctx context.Context, dir string, quota cfs.Quota, opt Options) (*Volume, error) {
-	return c.createVolume(ctx, dir, cfs.Op{Kind: cfs.OpSetVolume, Exclusive: true, Quota: quota}, opt)
+	return c.CreateVolumeWith(ctx, dir, VolumeSpec{Quota: quota}, opt)
 }
 
-func (c *Client) createVolume(ctx context.Context, dir string, op cfs.Op, opt Options) (*Volume, error) {
+// VolumeSpec describes a new volume; see Volume.
+type VolumeSpec struct {
+	Quota                   cfs.Quota
+	Scratch, InheritsQuotas bool
+}
+
+func (s VolumeSpec) op() cfs.Op {
+	op := cfs.Op{Kind: cfs.OpSetVolume, Exclusive: true, Quota: s.Quota}
+	if s.Scratch {
+		op.Flags |= cfs.VolumeScratch
+	}
+	if s.InheritsQuotas {
+		op.Flags |= cfs.VolumeInherits
+	}
+	return op
+}
+
+// CreateVolumeWith is CreateVolume with further properties. For a scratch volume the directory must
+// be empty, or the error is of kind cfs.NotEmpty. It may then be a volume already, which keeps the
+// limits that the quota does not set.
+func (c *Client) CreateVolumeWith(ctx context.Context, dir string, spec VolumeSpec, opt Options) (*Volume, error) {
+	op := spec.op()
+	if op.Flags != 0 { // An older leader would ignore them.
+		if err := c.checkLevel(ctx, "scratch and inheriting volumes", cfs.LevelPolicies); err != nil {
+			return nil, err
+		}
+	}
 	exists := cfs.Errorf("", cfs.Exists, `%q is already a volume: change its quota with "cfs admin volume set"`, dir)
 	attr, err := c.liveDir(ctx, dir)
 	if errors.Is(err, cfs.NotFound) {

@@ -50,6 +50,8 @@ type Volume struct {
 	// ScratchSince is the log index at which it became a scratch volume, or 0. Later snapshots of the
 	// directories above it leave it out, except those of replication.
 	ScratchSince uint64
+	// Inherits is set if the user and group quotas of the volume that it was made in count its files.
+	Inherits bool
 }
 
 // The flags of OpSetVolume.

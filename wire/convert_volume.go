@@ -22,7 +22,7 @@ func quotaFromPB(m *wirepb.Quota) cfs.Quota {
 func volumeToPB(v cfs.Volume) *wirepb.Volume {
 	return &wirepb.Volume{
 		Id: uint32(v.ID), Parent: uint32(v.Parent), Root: uint64(v.Root), Path: nameToPB(v.Path), State: uint32(v.State),
-		Quota: quotaToPB(v.Quota), Bytes: v.Bytes, Inodes: v.Inodes, Snapshots: v.Snapshots, ScratchSince: v.ScratchSince,
+		Quota: quotaToPB(v.Quota), Bytes: v.Bytes, Inodes: v.Inodes, Snapshots: v.Snapshots, ScratchSince: v.ScratchSince, Inherits: v.Inherits,
 	}
 }
 
@@ -30,7 +30,7 @@ func (r *refusal) volume(m *wirepb.Volume) cfs.Volume {
 	return cfs.Volume{
 		ID: cfs.VolumeID(m.GetId()), Parent: cfs.VolumeID(m.GetParent()), Root: cfs.Ino(m.GetRoot()), Path: string(m.GetPath()),
 		State: cfs.VolumeState(r.narrow8("volume state", m.GetState())),
-		Quota: quotaFromPB(m.GetQuota()), Bytes: m.GetBytes(), Inodes: m.GetInodes(), Snapshots: m.GetSnapshots(), ScratchSince: m.GetScratchSince(),
+		Quota: quotaFromPB(m.GetQuota()), Bytes: m.GetBytes(), Inodes: m.GetInodes(), Snapshots: m.GetSnapshots(), ScratchSince: m.GetScratchSince(), Inherits: m.GetInherits(),
 	}
 }
 

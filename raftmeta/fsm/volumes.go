@@ -238,7 +238,7 @@ func (qr *querier) listVolumes(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 		default:
 			a.Volumes = append(a.Volumes, cfs.Volume{
 				ID: v.ID, Parent: v.Parent, Root: v.Root, State: v.State, Quota: v.Quota, Bytes: v.Bytes, Inodes: v.Inodes, Snapshots: v.Snapshots,
-				ScratchSince: v.ScratchSince,
+				ScratchSince: v.ScratchSince, Inherits: len(v.ChargedTo) > 0,
 			})
 		}
 		return !a.More && qr.Err() == nil

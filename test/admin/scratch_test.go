@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/test/internal/harness"
@@ -30,7 +31,7 @@ func (v *volumeTest) scratch() {
 
 	want := describeTree(t, v.a+"/job/tmp")
 	restore := []string{"snapshot", "restore", v.path, "s", "--overwrite", "--delete"}
-	harness.WantText(t, v.admin(restore...), `Not restored: the files of the scratch volume "`+v.path+`/job/tmp"`)
+	harness.WantText(t, v.admin(restore...), `Not restored: the scratch volume "`+v.path+`/job/tmp"`)
 	wantTree(t, v.b+"/job/tmp", want)
 	adminFails(t, v.c, "has left out", "snapshot", "restore", v.path, "s", "job/tmp/old")
 
@@ -44,6 +45,9 @@ func (v *volumeTest) scratch() {
 	if got := v.admin("volume", "list", v.path, "--json"); strings.Count(got, `"scratch": true`) != 2 {
 		t.Errorf("want two scratch volumes in %s", got)
 	}
+	v.admin("volume", "remove", v.path+"/moved/tmp")
+	v.admin(restore...)
+	wantTree(t, v.b+"/moved/tmp", want)
 }
 
 // importSnapshotsDir copies real directories named .snapshots to where those of an ancestor appear.
@@ -51,13 +55,14 @@ func (v *volumeTest) importSnapshotsDir() {
 	const not = `not() { ! "$@"; }; ` // The shell's -e ignores a bare "!".
 	t, source := v.T, v.TempDir()
 	testkit.NeedPrograms(t, "rsync")
-	harness.Shell(t, v.a, "mkdir root user; touch root/f user/f; chown -R 1000:1000 user")
+	harness.Shell(t, v.a, "mkdir root user cp; touch root/f user/f; chown -R 1000:1000 user")
 	v.admin("snapshot", "create", v.path, "s")
-	harness.Shell(t, source, "mkdir -p .snapshots/1; echo data >.snapshots/1/info; touch f; chmod 750 .snapshots")
-	harness.Shell(t, v.a, not+`not mkdir root/.snapshots/t; not rsync -a `+source+`/ ./; test -d root/.snapshots/s`)
-	harness.Shell(t, v.a, "rsync -aHAXS "+source+"/ root/")
-	harness.Shell(t, v.b, "diff -r "+source+" root; test $(stat -c %a root/.snapshots) = 750")
-	harness.Shell(t, source, "mv .snapshots/1/info .snapshots; rmdir .snapshots/1")
+	harness.Shell(t, source, "mkdir -p .snapshots/1; echo data >.snapshots/1/info; touch f; chmod 750 .snapshots; chown -R 7:8 .")
+	harness.Shell(t, v.a, not+`not mkdir .snapshots/t; not rsync -r `+source+`/ ./; test -d root/.snapshots/s`)
+	harness.Shell(t, v.a, "rsync -aHAXS "+source+"/ root/; cp -a "+source+"/. cp/")
+	for _, dir := range []string{"root", "cp"} {
+		harness.Shell(t, v.b, "diff -r "+source+" "+dir+"; test $(stat -c %a:%u:%g "+dir+"/.snapshots) = 750:7:8")
+	}
 	harness.Shell(t, v.a, "rm -r root/.snapshots; test -d root/.snapshots/s; rsync -r "+source+"/ root/; diff -r "+source+" root")
 
 	const as = "setpriv --clear-groups --regid 1000 --reuid "
@@ -83,7 +88,7 @@ func TestFileBackupLeavesScratchVolumesOut(t *testing.T) {
 	for _, to := range []string{"/p", "/back"} {
 		out, _, err = cli.run("restore", repo, "latest", "--to", to, "--overwrite")
 		must(t, err)
-		harness.WantText(t, out, "the files of the scratch volume", to+"/tmp")
+		harness.WantText(t, out, "the scratch volume", to+"/tmp")
 	}
 	wantTree(t, m.Point+"/p/tmp", want)
 	if got := harness.Shell(t, m.Point, "cat p/code back/code; ls -A back/tmp"); got != "1\n1\n" {
@@ -106,4 +111,13 @@ func TestReleasedRestoreSparesScratchVolumes(t *testing.T) {
 			posixcheck.SameBytes(t, "the scratch file", m.Point+"/tmp/f", []byte("data\n"))
 		}
 	})
+}
+
+func TestRestoredGrantKeepsUserQuotas(t *testing.T) {
+	c := harness.Start(t, func(s *cluster.Spec) { s.Nodes, s.Devices, s.TLS = 1, 1, true })
+	harness.Shell(t, harness.Mount(t, c, "mnt").Point, "mkdir -p home/alice")
+	harness.Admin(t, c, "grant", "create", "laptop", "--rw", "/home/alice")
+	harness.Admin(t, c, "snapshot", "create", "/home", "s")
+	harness.Admin(t, c, "snapshot", "restore", "/home", "s", "--to", "/copy")
+	harness.WantText(t, harness.Admin(t, c, "volume", "list", "/copy/alice", "--json"), `"inherits_quotas": true`)
 }

@@ -2824,6 +2824,7 @@ type Volume struct {
 	Inodes        uint64                 `protobuf:"varint,8,opt,name=inodes,proto3" json:"inodes,omitempty"`
 	Snapshots     uint32                 `protobuf:"varint,9,opt,name=snapshots,proto3" json:"snapshots,omitempty"`
 	ScratchSince  uint64                 `protobuf:"varint,10,opt,name=scratch_since,json=scratchSince,proto3" json:"scratch_since,omitempty"`
+	Inherits      bool                   `protobuf:"varint,11,opt,name=inherits,proto3" json:"inherits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2926,6 +2927,13 @@ func (x *Volume) GetScratchSince() uint64 {
 		return x.ScratchSince
 	}
 	return 0
+}
+
+func (x *Volume) GetInherits() bool {
+	if x != nil {
+		return x.Inherits
+	}
+	return false
 }
 
 // DirSnapshot is a cfs.Snapshot.
@@ -11809,7 +11817,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"sparseRows\"5\n" +
 	"\x05Quota\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12\x16\n" +
-	"\x06inodes\x18\x02 \x01(\x04R\x06inodes\"\x8b\x02\n" +
+	"\x06inodes\x18\x02 \x01(\x04R\x06inodes\"\xa7\x02\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\rR\x06parent\x12\x12\n" +
@@ -11821,7 +11829,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06inodes\x18\b \x01(\x04R\x06inodes\x12\x1c\n" +
 	"\tsnapshots\x18\t \x01(\rR\tsnapshots\x12#\n" +
 	"\rscratch_since\x18\n" +
-	" \x01(\x04R\fscratchSince\"\xb3\x01\n" +
+	" \x01(\x04R\fscratchSince\x12\x1a\n" +
+	"\binherits\x18\v \x01(\bR\binherits\"\xb3\x01\n" +
 	"\vDirSnapshot\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04root\x18\x02 \x01(\x06R\x04root\x12\x12\n" +

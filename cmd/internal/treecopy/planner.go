@@ -128,7 +128,9 @@ func (p *planner) restoreAll(ctx context.Context, entries []*entry) error {
 }
 
 func (p *planner) restore(ctx context.Context, e *entry) error {
-	if e.src.LeftOut || p.spares(e) {
+	if spared, err := p.spares(ctx, e); err != nil {
+		return err
+	} else if spared || e.src.LeftOut {
 		return p.restoreScratch(ctx, e)
 	}
 	switch {
@@ -282,8 +284,10 @@ func (p *planner) remove(ctx context.Context, e *entry) error {
 }
 
 // empty removes everything below an entry that has no source, except for scratch volumes.
-func (p *planner) empty(ctx context.Context, e *entry) error {
-	if e.stays = p.spares(e); e.stays {
+func (p *planner) empty(ctx context.Context, e *entry) (err error) {
+	if e.stays, err = p.spares(ctx, e); err != nil {
+		return err
+	} else if e.stays {
 		p.result.LeftOut = append(p.result.LeftOut, e.path)
 		return nil
 	}

@@ -2,6 +2,7 @@ package treecopy
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path"
 
@@ -10,19 +11,31 @@ import (
 
 // LeftOutLine describes an element of Result.LeftOut.
 func LeftOutLine(name string) string {
-	return fmt.Sprintf("the files of the scratch volume %q: the source does not have them", name)
+	return fmt.Sprintf("the scratch volume %q: the source lacks its files, so a restore leaves it alone", name)
 }
 
-// spares reports whether an entry is a live scratch volume that the job must not change. Unless the
-// source has a scratch volume here, the live one may have been left out under another name.
-func (p *planner) spares(e *entry) bool {
-	inSource := e.src != nil && e.src.Scratch && !e.src.LeftOut
-	return e.old != nil && e.old.Scratch && !inSource && e != p.chosen && !p.removesScratch
+// spares reports whether an entry is a live directory that the job must not change: a scratch
+// volume that the source does not have here, or what was one that the snapshot has left out.
+func (p *planner) spares(ctx context.Context, e *entry) (bool, error) {
+	switch {
+	case e.old == nil || !e.old.IsDir() || e == p.chosen || p.removesScratch:
+		return false, nil
+	case e.old.Scratch:
+		return e.src == nil || !e.src.Scratch || e.src.LeftOut, nil
+	case !p.Root.IsSnapshot() || !p.Overwrite && !p.Delete || e.src != nil && e.src.Ino.Live() == e.old.Ino:
+		return false, nil
+	}
+	a, err := p.s.query(ctx, cfs.Query{Kind: cfs.QueryGetAttr, Ino: e.old.Ino.InSnapshot(p.Root.SnapshotSlot())})
+	if errors.Is(err, cfs.Stale) { // It is newer. The next listing fails if the snapshot is gone.
+		return false, nil
+	}
+	return err == nil && a.Attr.LeftOut, pathError(e.path, err)
 }
 
 // restoreScratch handles an entry that the source has left out, or that the job spares. It only
 // creates a missing directory.
 func (p *planner) restoreScratch(ctx context.Context, e *entry) error {
+	p.result.LeftOut = append(p.result.LeftOut, e.path)
 	if e.old != nil && !e.src.LeftOut {
 		if !e.src.IsDir() {
 			return p.record(ctx, Keep, e)
@@ -33,7 +46,7 @@ func (p *planner) restoreScratch(ctx context.Context, e *entry) error {
 			return p.record(ctx, Keep, e)
 		}
 	}
-	if p.result.LeftOut = append(p.result.LeftOut, e.path); e.old != nil {
+	if e.old != nil {
 		return nil
 	}
 	return p.restoreDir(ctx, e)

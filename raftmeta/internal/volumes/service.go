@@ -69,7 +69,7 @@ func (s *Service) changeVolumes(ctx context.Context, req *cfs.Op) (reply *cfs.Re
 	op := cfs.Op{Kind: req.Kind, Ino: req.Ino}
 	switch op.Kind {
 	case cfs.OpSetVolume:
-		op.Quota, op.Exclusive, op.Flags = req.Quota, req.Exclusive, req.Flags&cfs.VolumeScratch
+		op.Quota, op.Exclusive, op.Flags = req.Quota, req.Exclusive, req.Flags&(cfs.VolumeScratch|cfs.VolumeInherits)
 		if op.Ino == 0 && op.Exclusive {
 			if op.Ino, err = s.ensureDir(ctx, req.Dir, req.Name); err != nil {
 				return nil, err

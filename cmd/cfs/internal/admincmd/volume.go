@@ -105,11 +105,8 @@ func (l *limit) or(fallback uint64) uint64 {
 func (f *adminFlags) volumeCommand() *cobra.Command {
 	bytes, inodes, noWait, scratch := limit{isBytes: true}, limit{}, false, false
 	create := f.pathCommand("create PATH", "make a directory a volume; a missing directory is created", 1, func(r *adminRun, dir string) error {
-		quota := cfs.Quota{Bytes: bytes.value, Inodes: inodes.value}
-		if scratch {
-			return r.printVolume(r.CreateScratchVolume(r.ctx, dir, quota))
-		}
-		return r.printVolume(r.CreateVolume(r.ctx, dir, quota, r.withProgress(admin.Options{Wait: !noWait})))
+		spec := admin.VolumeSpec{Quota: cfs.Quota{Bytes: bytes.value, Inodes: inodes.value}, Scratch: scratch}
+		return r.printVolume(r.CreateVolumeWith(r.ctx, dir, spec, r.withProgress(admin.Options{Wait: !noWait})))
 	})
 	create.Flags().BoolVar(&scratch, "scratch", false, "leave it out of the snapshots and file backups of the directories above it; it must be empty")
 	set := f.pathCommand("set PATH", "change a volume's quota", 1, func(r *adminRun, dir string) error {

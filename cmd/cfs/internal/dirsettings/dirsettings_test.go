@@ -22,7 +22,7 @@ func TestRestoreAddsOnlyWhatIsMissing(t *testing.T) {
 		saved := Settings{
 			Volumes:   []volume{{Path: "."}, {Path: "home", QuotaInodes: 100}},
 			Schedules: []schedule{{"home", "daily", 24 * time.Hour, 3}},
-			Owners:    []ownerQuota{{volume{"home", cfs.NoLimit, 0, false}, cfs.OwnerUser, 7}, {volume{"home", 1, 2, false}, cfs.OwnerGroup, cfs.DefaultOwner}},
+			Owners:    []ownerQuota{{volume{"home", cfs.NoLimit, 0, false, false}, cfs.OwnerUser, 7}, {volume{"home", 1, 2, false, false}, cfs.OwnerGroup, cfs.DefaultOwner}},
 			Grants:    []grant{{"team", []Escaped{"home"}, []Escaped{"."}, admin.RateLimit{Ops: 50}}},
 		}
 		restore := func(s Settings, to Target, state State, want Settings, notRestored ...string) {
@@ -54,7 +54,7 @@ func TestRestoreAddsOnlyWhatIsMissing(t *testing.T) {
 		changed := Settings{
 			Volumes:   []volume{{Path: "home", QuotaInodes: 5}},
 			Schedules: []schedule{{"home", "daily", time.Hour, 1}},
-			Owners:    []ownerQuota{{volume{"home", 9, 9, false}, cfs.OwnerUser, 7}},
+			Owners:    []ownerQuota{{volume{"home", 9, 9, false, false}, cfs.OwnerUser, 7}},
 			Grants:    []grant{{"team", []Escaped{"."}, nil, admin.RateLimit{}}},
 		}
 		restore(changed, first, Restored, saved, "quota of volume", "quota of user 7", `schedule "daily"`, `grant "team"`)

@@ -123,18 +123,20 @@ func (r *restorer) add(rel Escaped, what string, change func() error) bool {
 
 // setVolume makes a directory a volume if it is none, and sets its quota.
 func (r *restorer) setVolume(ctx context.Context, v volume) error {
-	if _, exists := r.volumes[v.Path]; v.Scratch && !exists {
-		switch _, err := r.admin.CreateScratchVolume(ctx, Resolve(r.Dir, v.Path), v.quota()); {
-		case err == nil:
-			r.volumes[v.Path] = v.quota()
-			return nil
-		case errors.Is(err, cfs.NotEmpty), errors.Is(err, cfs.Unsupported):
-			r.omit(fmt.Sprintf("--scratch of volume %q", Resolve(r.Dir, v.Path)), "it has files, or the cluster's feature level is too low")
-		default:
-			return err
-		}
+	dir, spec := Resolve(r.Dir, v.Path), admin.VolumeSpec{Quota: v.quota()}
+	if _, exists := r.volumes[v.Path]; !exists {
+		spec.Scratch, spec.InheritsQuotas = v.Scratch, v.Inherits
 	}
-	_, err := r.admin.CreateVolume(ctx, Resolve(r.Dir, v.Path), v.quota(), r.wait)
+	_, err := r.admin.CreateVolumeWith(ctx, dir, spec, r.wait)
+	if errors.Is(err, cfs.NotEmpty) {
+		r.omit(fmt.Sprintf("--scratch of volume %q", dir), "it has files")
+		spec.Scratch = false
+		_, err = r.admin.CreateVolumeWith(ctx, dir, spec, r.wait)
+	}
+	if errors.Is(err, cfs.Unsupported) && (spec.Scratch || spec.InheritsQuotas) {
+		r.omit(fmt.Sprintf("--scratch or the inherited quotas of volume %q", dir), "the cluster's feature level is too low")
+		_, err = r.admin.CreateVolume(ctx, dir, v.quota(), r.wait)
+	}
 	if errors.Is(err, cfs.Exists) {
 		_, err = r.admin.SetQuota(ctx, Resolve(r.Dir, v.Path), v.quota())
 	}

@@ -29,6 +29,7 @@ type volume struct {
 	QuotaBytes  uint64  `json:"quota_bytes"`
 	QuotaInodes uint64  `json:"quota_inodes"`
 	Scratch     bool    `json:"scratch,omitempty"`
+	Inherits    bool    `json:"inherits_quotas,omitempty"`
 }
 
 type schedule struct {
@@ -48,7 +49,7 @@ func Read(ctx context.Context, a *admin.Client, dir string) (*Settings, error) {
 	for _, v := range volumes {
 		implicit := v.ID == 0 && v.QuotaBytes == 0 && v.QuotaInodes == 0
 		if rel, ok := Relative(dir, v.Path); ok && !implicit && v.State != cfs.VolumeRemoving.String() {
-			s.Volumes = append(s.Volumes, volume{rel, v.QuotaBytes, v.QuotaInodes, v.Scratch})
+			s.Volumes = append(s.Volumes, volume{rel, v.QuotaBytes, v.QuotaInodes, v.Scratch, v.InheritsQuotas})
 		}
 	}
 	schedules, err := a.Schedules(ctx, "")
