@@ -35,7 +35,8 @@ func (n *Node) fetchMap(ctx context.Context, p *wire.Peer, q *wirepb.Query) (*wi
 		if err := confine(n, p, (*tenants.Gate).Describe, &current); err != nil {
 			return nil, err
 		}
-		if err := tenants.CheckClient(p, current.Confinement); err != nil {
+		// A running client must go on following the map, or every snapshot would wait for it.
+		if err := tenants.CheckClient(p, current.Confinement); err != nil && q.KnownMapVersion == 0 {
 			return nil, err
 		}
 		if !q.SparseMap {

@@ -1,14 +1,20 @@
 package admin
 
 import (
+	"context"
 	"os"
+	"os/exec"
 	"strings"
 	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/verify/fsx"
 	"github.com/claudefs/claudefs/test/internal/harness"
+	"github.com/claudefs/claudefs/test/internal/release"
 )
 
 // TestConfinedMount follows the manual's page on teams.
@@ -49,5 +55,27 @@ func TestConfinedMount(t *testing.T) {
 		_, lost := os.Stat(point + "/datasets/set")
 		_, gained := os.ReadFile(point + "/teams/other/secret")
 		return os.IsNotExist(lost) && gained == nil
+	})
+}
+
+// A released client would let every local user into a grant below a private directory.
+func TestReleasedMountCannotStartBelowAPrivateDirectory(t *testing.T) {
+	release.Since(t, "0.3.0", func(t *testing.T, r release.Release) {
+		released := r.Build(t, "cfs")
+		c := harness.Start(t, func(s *cluster.Spec) { s.TLS, s.Nodes = true, 1 })
+		harness.Shell(t, harness.Mount(t, c, "mnt").Point, "mkdir -p lab/data && chmod 750 lab")
+		harness.Admin(t, c, "grant", "create", "data", "--rw", "/lab/data")
+		token := strings.TrimSpace(harness.Admin(t, c, "token", "create", "--grant", "data"))
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		point := t.TempDir()
+		defer func() { _ = unix.Unmount(point, unix.MNT_DETACH) }()
+		out, err := exec.CommandContext(ctx, released, "mount", point, "--foreground", "--server", strings.Join(c.Addrs(), ","),
+			"--tls=on", "--identity-dir", t.TempDir(), "--token", token).CombinedOutput()
+		if err == nil || ctx.Err() != nil {
+			t.Fatalf("the mount did not fail: %v\n%s", err, out)
+		}
+		harness.WantText(t, string(out), `cannot enforce the permissions of "/lab"`)
 	})
 }
