@@ -27,15 +27,17 @@ func (n *inode) admitGrowth(ctx context.Context, of owners, inodes uint64) error
 // which it does for a user's change of the group. n is nil unless the inode is in the table.
 func (c *Client) admitAttrs(ctx context.Context, cred cfs.Cred, n *inode, op *cfs.Op) error {
 	m := c.maps.Current()
-	if !m.Volumes.Quotas || m.Level < cfs.LevelPolicies || op.Mask&(cfs.SetSize|cfs.SetGID) == 0 || isDeferred(ctx) {
+	resizes := op.Mask&cfs.SetSize != 0 && op.Attr.Size > 0 && m.Volumes.Quotas
+	regroups := op.Mask&cfs.SetGID != 0 && cred.UID != 0 && m.Volumes.OwnerQuotas
+	if !resizes && !regroups || m.Level < cfs.LevelPolicies || isDeferred(ctx) {
 		return nil
 	}
 	now, err := c.GetAttr(ctx, op.Ino)
 	if err != nil {
 		return err
 	}
-	op.CheckQuota = op.Mask&cfs.SetGID != 0 && op.Attr.GID != now.GID && cred.UID != 0 && m.Volumes.OwnerQuotas
-	if op.Mask&cfs.SetSize == 0 || op.Attr.Size <= now.Size || !now.IsRegular() {
+	op.CheckQuota = regroups && op.Attr.GID != now.GID
+	if !resizes || op.Attr.Size <= now.Size || !now.IsRegular() {
 		return nil
 	}
 	return n.admitGrowth(ctx, n.ownersOf(nil), 0)
