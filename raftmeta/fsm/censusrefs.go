@@ -133,7 +133,7 @@ type snapshotOwners struct {
 // find returns the newest snapshot that needs the image of a row under id, or 0 if none does.
 // shared is set if a snapshot of another set needs it too. seeks is the cost of the call.
 func (o *snapshotOwners) find(qr *querier, key []byte, id uint64, m *schema.Image) (newest uint64, set SnapshotSet, shared bool, seeks int) {
-	o.seeks = 0
+	o.seeks = 2 // for scratchSince
 	needs := func(older uint64) bool {
 		if older == 0 || older < m.Born {
 			return false
