@@ -94,7 +94,10 @@ func volumeForms(attr cfs.Attr) []form {
 			[][]byte{EncodeChange(&ChangeRow{Change: cfs.Change{Kind: cfs.OpWrite, Ino: 5, Attr: attr, Origin: 1}})}},
 		{"reply with a volume", recoder(DecodeReply, encodeReply), [][]byte{encodeReply(&cfs.Reply{Results: []cfs.Result{{Attr: attr}}})}},
 		{"volume", recoder(DecodeVolume, func(v Volume) []byte { return newEncoder(0).Volume(&v) }),
-			[][]byte{newEncoder(0).Volume(&Volume{1, 2, 3, cfs.VolumeReady, cfs.Quota{Bytes: 4, Inodes: 5}, 6, 7, 8, 9})}},
+			[][]byte{newEncoder(0).Volume(&Volume{1, 2, 3, cfs.VolumeReady, cfs.Quota{Bytes: 4, Inodes: 5}, 6, 7, 8, 9, 0, nil, false})}},
+		{"extended volume", recoder(DecodeVolume, func(v Volume) []byte { return newEncoder(0).Volume(&v) }), [][]byte{
+			newEncoder(0).Volume(&Volume{ID: 1, State: cfs.VolumeReady, ScratchSince: 2, HasHeirs: true}),
+			newEncoder(0).Volume(&Volume{ID: 1, State: cfs.VolumeReady, ChargedTo: []cfs.VolumeID{2}})}},
 		{"snapshot", recoder(DecodeSnapshot, EncodeSnapshot), [][]byte{EncodeSnapshot(&Snapshot{ID: 1, Dir: 2, Slot: 3, Volume: 4, Name: "n", Schedule: "daily"})}},
 		{"backup", recoder(DecodeBackup, EncodeBackup), [][]byte{EncodeBackup(&Backup{cfs.Backup{ID: 1, State: cfs.BackupComplete, Scheduled: true, Name: "n"}, 2})}},
 		{"extended image", recoder(DecodeImage, EncodeImage), [][]byte{EncodeImage(&Image{Volume: 1, Born: 2}), EncodeImage(&Image{Values: [][]byte{[]byte("row")}})}},
@@ -127,6 +130,7 @@ func replicationForms() []form {
 
 // shortForms gives the length of each extended record without its extension.
 var shortForms = map[string]int{
+	"extended volume": len(newEncoder(0).Volume(&Volume{})),
 	"suspension":      2,
 	"grant":           len(EncodeGrant(&cfs.Grant{Name: "g"})),
 	"fleet token":     len(EncodeToken(&cfs.Token{})) + TokenHashBytes,
