@@ -144,9 +144,9 @@ func orUnknown(missing bool, value any) string {
 }
 
 // addReasons adds each cause with its next step, then the consequences and the warnings. The steps
-// of warnings are shown only if there is no problem.
+// of warnings are shown only if there is no problem, and no step is shown twice.
 func addReasons(t *cli.Table, h *admin.Health) {
-	effects := "effects"
+	effects, shown := "effects", map[string]bool{}
 	for _, r := range h.Reasons {
 		if r.Muted {
 			continue
@@ -157,8 +157,9 @@ func addReasons(t *cli.Table, h *admin.Health) {
 		} else if r.Consequence {
 			label, effects = effects, ""
 		}
-		if t.Row(label, r.Text); r.NextStep != "" && (label == "" || h.State == admin.Healthy) {
+		if t.Row(label, r.Text); r.NextStep != "" && !shown[r.NextStep] && (label == "" || h.State == admin.Healthy) {
 			t.Row("next step", r.NextStep)
+			shown[r.NextStep] = true
 		}
 	}
 }

@@ -131,6 +131,22 @@ func TestStatusReport(t *testing.T) {
 	}
 }
 
+func TestStatusShowsAStepOnce(t *testing.T) {
+	runInBubble(t, "both devices failed", func(t *testing.T) {
+		f := newFake(t)
+		f.shrink(cfs.Geo2p2, cfs.RedundancyNode, "1/0", "2/0", "1/0", "2/0")
+		for _, id := range []string{"1/0", "2/0"} {
+			f.device(id).State, f.info[dev(id)].Failed = cfs.StateDown, true
+		}
+		_, out, _ := f.run("status")
+		steps := regexp.MustCompile(`(?m)^next step .*`).FindAllString(out, -1)
+		slices.Sort(steps)
+		if n := len(steps); n == 0 || len(slices.Compact(steps)) != n {
+			t.Errorf("want distinct next steps:\n%s", out)
+		}
+	})
+}
+
 func TestFsckOnSharedDevices(t *testing.T) { inBubble(t, testFsckOnSharedDevices) }
 
 func testFsckOnSharedDevices(t *testing.T) {
