@@ -233,8 +233,8 @@ func (b *Batch) endPart(v *vector, p *batchPart, now time.Time, filled bool) {
 	}
 }
 
-// expire ends the Requests of late vectors. Read then fetches each part alone, so that only those
-// on a slow device wait or are hedged. The hedge budget pays for the second fetch.
+// expire times out overdue vectored reads. Read then retries each part separately, so that only
+// parts on a slow device wait or are hedged. The retries count against the hedge budget.
 func (b *Batch) expire() {
 	now := time.Now()
 	b.timerAt = time.Time{}
