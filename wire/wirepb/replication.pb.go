@@ -37,7 +37,7 @@ const (
 	Replication_RESUME    Replication_Action = 7 // force: accept the other site's clock
 	Replication_PROMOTE   Replication_Action = 8 // force, auto_merge
 	Replication_DEMOTE    Replication_Action = 9
-	Replication_SET       Replication_Action = 10 // conduit_token and the limits
+	Replication_SET       Replication_Action = 10 // conduit_token, share_policies and the limits
 	Replication_RESOLVE   Replication_Action = 11 // set_aside
 )
 
@@ -122,6 +122,7 @@ type Replication struct {
 	Replace        bool                    `protobuf:"varint,16,opt,name=replace,proto3" json:"replace,omitempty"`
 	AutoMerge      bool                    `protobuf:"varint,17,opt,name=auto_merge,json=autoMerge,proto3" json:"auto_merge,omitempty"`
 	SetAside       bool                    `protobuf:"varint,18,opt,name=set_aside,json=setAside,proto3" json:"set_aside,omitempty"`
+	SharePolicies  *bool                   `protobuf:"varint,19,opt,name=share_policies,json=sharePolicies,proto3,oneof" json:"share_policies,omitempty"` // for both sites
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -282,6 +283,13 @@ func (x *Replication) GetSetAside() bool {
 	return false
 }
 
+func (x *Replication) GetSharePolicies() bool {
+	if x != nil && x.SharePolicies != nil {
+		return *x.SharePolicies
+	}
+	return false
+}
+
 type ReplicationReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Status        *ReplicationStatus     `protobuf:"bytes,1,opt,name=status,proto3" json:"status,omitempty"` // for all actions but CONFLICTS and TRACE
@@ -367,33 +375,37 @@ func (x *ReplicationReply) GetPeerError() string {
 }
 
 type ReplicationStatus struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	State          string                 `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
-	Site           string                 `protobuf:"bytes,2,opt,name=site,proto3" json:"site,omitempty"`
-	Peer           string                 `protobuf:"bytes,3,opt,name=peer,proto3" json:"peer,omitempty"`
-	Target         string                 `protobuf:"bytes,4,opt,name=target,proto3" json:"target,omitempty"`
-	ReadOnly       bool                   `protobuf:"varint,5,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
-	PeerReadOnly   bool                   `protobuf:"varint,6,opt,name=peer_read_only,json=peerReadOnly,proto3" json:"peer_read_only,omitempty"`
-	Paused         bool                   `protobuf:"varint,7,opt,name=paused,proto3" json:"paused,omitempty"`
-	PeerPaused     bool                   `protobuf:"varint,8,opt,name=peer_paused,json=peerPaused,proto3" json:"peer_paused,omitempty"`
-	Alarm          string                 `protobuf:"bytes,9,opt,name=alarm,proto3" json:"alarm,omitempty"`
-	LastError      string                 `protobuf:"bytes,10,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
-	NextStep       string                 `protobuf:"bytes,11,opt,name=next_step,json=nextStep,proto3" json:"next_step,omitempty"`
-	TokenExpiresNs int64                  `protobuf:"fixed64,12,opt,name=token_expires_ns,json=tokenExpiresNs,proto3" json:"token_expires_ns,omitempty"`
-	IdMapHash      string                 `protobuf:"bytes,13,opt,name=id_map_hash,json=idMapHash,proto3" json:"id_map_hash,omitempty"`
-	Outgoing       *ReplicationFlow       `protobuf:"bytes,14,opt,name=outgoing,proto3" json:"outgoing,omitempty"`
-	Incoming       *ReplicationFlow       `protobuf:"bytes,15,opt,name=incoming,proto3" json:"incoming,omitempty"`
-	Conflicts      map[string]uint64      `protobuf:"bytes,16,rep,name=conflicts,proto3" json:"conflicts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	BytesPerSecond uint64                 `protobuf:"varint,17,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
-	JournalBytes   uint64                 `protobuf:"varint,18,opt,name=journal_bytes,json=journalBytes,proto3" json:"journal_bytes,omitempty"`
-	RetainedBytes  uint64                 `protobuf:"varint,19,opt,name=retained_bytes,json=retainedBytes,proto3" json:"retained_bytes,omitempty"`
-	ConflictCopies uint32                 `protobuf:"varint,20,opt,name=conflict_copies,json=conflictCopies,proto3" json:"conflict_copies,omitempty"`
-	Snapshot       string                 `protobuf:"bytes,21,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	Restored       bool                   `protobuf:"varint,22,opt,name=restored,proto3" json:"restored,omitempty"`
-	Incomplete     bool                   `protobuf:"varint,23,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
-	UnsentSnapshot string                 `protobuf:"bytes,24,opt,name=unsent_snapshot,json=unsentSnapshot,proto3" json:"unsent_snapshot,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state                 protoimpl.MessageState `protogen:"open.v1"`
+	State                 string                 `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
+	Site                  string                 `protobuf:"bytes,2,opt,name=site,proto3" json:"site,omitempty"`
+	Peer                  string                 `protobuf:"bytes,3,opt,name=peer,proto3" json:"peer,omitempty"`
+	Target                string                 `protobuf:"bytes,4,opt,name=target,proto3" json:"target,omitempty"`
+	ReadOnly              bool                   `protobuf:"varint,5,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	PeerReadOnly          bool                   `protobuf:"varint,6,opt,name=peer_read_only,json=peerReadOnly,proto3" json:"peer_read_only,omitempty"`
+	Paused                bool                   `protobuf:"varint,7,opt,name=paused,proto3" json:"paused,omitempty"`
+	PeerPaused            bool                   `protobuf:"varint,8,opt,name=peer_paused,json=peerPaused,proto3" json:"peer_paused,omitempty"`
+	Alarm                 string                 `protobuf:"bytes,9,opt,name=alarm,proto3" json:"alarm,omitempty"`
+	LastError             string                 `protobuf:"bytes,10,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
+	NextStep              string                 `protobuf:"bytes,11,opt,name=next_step,json=nextStep,proto3" json:"next_step,omitempty"`
+	TokenExpiresNs        int64                  `protobuf:"fixed64,12,opt,name=token_expires_ns,json=tokenExpiresNs,proto3" json:"token_expires_ns,omitempty"`
+	IdMapHash             string                 `protobuf:"bytes,13,opt,name=id_map_hash,json=idMapHash,proto3" json:"id_map_hash,omitempty"`
+	Outgoing              *ReplicationFlow       `protobuf:"bytes,14,opt,name=outgoing,proto3" json:"outgoing,omitempty"`
+	Incoming              *ReplicationFlow       `protobuf:"bytes,15,opt,name=incoming,proto3" json:"incoming,omitempty"`
+	Conflicts             map[string]uint64      `protobuf:"bytes,16,rep,name=conflicts,proto3" json:"conflicts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	BytesPerSecond        uint64                 `protobuf:"varint,17,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
+	JournalBytes          uint64                 `protobuf:"varint,18,opt,name=journal_bytes,json=journalBytes,proto3" json:"journal_bytes,omitempty"`
+	RetainedBytes         uint64                 `protobuf:"varint,19,opt,name=retained_bytes,json=retainedBytes,proto3" json:"retained_bytes,omitempty"`
+	ConflictCopies        uint32                 `protobuf:"varint,20,opt,name=conflict_copies,json=conflictCopies,proto3" json:"conflict_copies,omitempty"`
+	Snapshot              string                 `protobuf:"bytes,21,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Restored              bool                   `protobuf:"varint,22,opt,name=restored,proto3" json:"restored,omitempty"`
+	Incomplete            bool                   `protobuf:"varint,23,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	UnsentSnapshot        string                 `protobuf:"bytes,24,opt,name=unsent_snapshot,json=unsentSnapshot,proto3" json:"unsent_snapshot,omitempty"`
+	Policies              string                 `protobuf:"bytes,25,opt,name=policies,proto3" json:"policies,omitempty"`                                            // "shared" or "separate"; empty unless paired
+	PolicyDifferences     []string               `protobuf:"bytes,26,rep,name=policy_differences,json=policyDifferences,proto3" json:"policy_differences,omitempty"` // at most 20 printable lines
+	PolicyDifferenceCount uint64                 `protobuf:"varint,27,opt,name=policy_difference_count,json=policyDifferenceCount,proto3" json:"policy_difference_count,omitempty"`
+	PolicyNote            string                 `protobuf:"bytes,28,opt,name=policy_note,json=policyNote,proto3" json:"policy_note,omitempty"` // why the policies cannot be compared or merged now
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *ReplicationStatus) Reset() {
@@ -590,6 +602,34 @@ func (x *ReplicationStatus) GetIncomplete() bool {
 func (x *ReplicationStatus) GetUnsentSnapshot() string {
 	if x != nil {
 		return x.UnsentSnapshot
+	}
+	return ""
+}
+
+func (x *ReplicationStatus) GetPolicies() string {
+	if x != nil {
+		return x.Policies
+	}
+	return ""
+}
+
+func (x *ReplicationStatus) GetPolicyDifferences() []string {
+	if x != nil {
+		return x.PolicyDifferences
+	}
+	return nil
+}
+
+func (x *ReplicationStatus) GetPolicyDifferenceCount() uint64 {
+	if x != nil {
+		return x.PolicyDifferenceCount
+	}
+	return 0
+}
+
+func (x *ReplicationStatus) GetPolicyNote() string {
+	if x != nil {
+		return x.PolicyNote
 	}
 	return ""
 }
@@ -1048,7 +1088,7 @@ var File_wire_wirepb_replication_proto protoreflect.FileDescriptor
 
 const file_wire_wirepb_replication_proto_rawDesc = "" +
 	"\n" +
-	"\x1dwire/wirepb/replication.proto\x12\rclaudefs.wire\"\xec\x06\n" +
+	"\x1dwire/wirepb/replication.proto\x12\rclaudefs.wire\"\xab\a\n" +
 	"\vReplication\x129\n" +
 	"\x06action\x18\x01 \x01(\x0e2!.claudefs.wire.Replication.ActionR\x06action\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\x12\x12\n" +
@@ -1070,7 +1110,8 @@ const file_wire_wirepb_replication_proto_rawDesc = "" +
 	"\areplace\x18\x10 \x01(\bR\areplace\x12\x1d\n" +
 	"\n" +
 	"auto_merge\x18\x11 \x01(\bR\tautoMerge\x12\x1b\n" +
-	"\tset_aside\x18\x12 \x01(\bR\bsetAside\"\x94\x01\n" +
+	"\tset_aside\x18\x12 \x01(\bR\bsetAside\x12*\n" +
+	"\x0eshare_policies\x18\x13 \x01(\bH\x05R\rsharePolicies\x88\x01\x01\"\x94\x01\n" +
 	"\x06Action\x12\n" +
 	"\n" +
 	"\x06STATUS\x10\x00\x12\b\n" +
@@ -1093,7 +1134,8 @@ const file_wire_wirepb_replication_proto_rawDesc = "" +
 	"\x11_bytes_per_secondB\x10\n" +
 	"\x0e_journal_bytesB\x11\n" +
 	"\x0f_retained_bytesB\x12\n" +
-	"\x10_conflict_copies\"\x92\x02\n" +
+	"\x10_conflict_copiesB\x11\n" +
+	"\x0f_share_policies\"\x92\x02\n" +
 	"\x10ReplicationReply\x128\n" +
 	"\x06status\x18\x01 \x01(\v2 .claudefs.wire.ReplicationStatusR\x06status\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12@\n" +
@@ -1101,7 +1143,7 @@ const file_wire_wirepb_replication_proto_rawDesc = "" +
 	"\x04next\x18\x04 \x01(\fR\x04next\x129\n" +
 	"\achanges\x18\x05 \x03(\v2\x1f.claudefs.wire.ReplicatedChangeR\achanges\x12\x1d\n" +
 	"\n" +
-	"peer_error\x18\x06 \x01(\tR\tpeerError\"\xa6\a\n" +
+	"peer_error\x18\x06 \x01(\tR\tpeerError\"\xca\b\n" +
 	"\x11ReplicationStatus\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x12\n" +
 	"\x04site\x18\x02 \x01(\tR\x04site\x12\x12\n" +
@@ -1131,7 +1173,12 @@ const file_wire_wirepb_replication_proto_rawDesc = "" +
 	"\n" +
 	"incomplete\x18\x17 \x01(\bR\n" +
 	"incomplete\x12'\n" +
-	"\x0funsent_snapshot\x18\x18 \x01(\tR\x0eunsentSnapshot\x1a<\n" +
+	"\x0funsent_snapshot\x18\x18 \x01(\tR\x0eunsentSnapshot\x12\x1a\n" +
+	"\bpolicies\x18\x19 \x01(\tR\bpolicies\x12-\n" +
+	"\x12policy_differences\x18\x1a \x03(\tR\x11policyDifferences\x126\n" +
+	"\x17policy_difference_count\x18\x1b \x01(\x04R\x15policyDifferenceCount\x12\x1f\n" +
+	"\vpolicy_note\x18\x1c \x01(\tR\n" +
+	"policyNote\x1a<\n" +
 	"\x0eConflictsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x9f\x03\n" +
