@@ -149,14 +149,23 @@ type ReplicationSettings struct {
 	Bandwidth, JournalSize, RetainedData *uint64
 	ConflictCopies                       *uint32
 	ConduitToken                         string
+	// SharePolicies selects the [PolicyMode] of both sites, which must be connected.
+	SharePolicies *bool
 }
 
 // SetReplication changes settings of this site.
 func (c *Client) SetReplication(ctx context.Context, s ReplicationSettings) (*ReplicationStatus, error) {
-	return c.changeReplication(ctx, &wirepb.Replication{
+	status, err := c.changeReplication(ctx, &wirepb.Replication{
 		Action: wirepb.Replication_SET, BytesPerSecond: s.Bandwidth, JournalBytes: s.JournalSize, RetainedBytes: s.RetainedData,
-		ConflictCopies: s.ConflictCopies, ConduitToken: s.ConduitToken,
+		ConflictCopies: s.ConflictCopies, ConduitToken: s.ConduitToken, SharePolicies: s.SharePolicies,
 	})
+	if err == nil && s.SharePolicies != nil {
+		err = status.checkPolicyMode(*s.SharePolicies)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return status, nil
 }
 
 // PairOptions is the argument of [Client.Pair].

@@ -61,6 +61,15 @@ type ReplicationStatus struct {
 	Restored bool `json:"restored"`
 	// UnsentSnapshot is the snapshot of the root in which Client.ResolveHeld has set changes aside.
 	UnsentSnapshot string `json:"unsent_snapshot,omitempty"`
+
+	// Policies is empty if the site is not paired, or if its leader is too old to report the mode.
+	Policies PolicyMode `json:"policies"`
+	// PolicyDifferences describes up to 20 of the policies that differ between the sites, one line
+	// each. If the policies are shared, these are changes that have not arrived yet.
+	PolicyDifferences     []string `json:"policy_differences"`
+	PolicyDifferenceCount uint64   `json:"policy_difference_count"`
+	// PolicyNote says why the policies cannot be compared or merged now, or is empty.
+	PolicyNote string `json:"policy_note"`
 }
 
 // ReplicationFlow describes one direction. It is zero unless the site is paired.
@@ -111,6 +120,12 @@ func newReplicationStatus(m *wirepb.ReplicationStatus) *ReplicationStatus {
 		Outgoing: newReplicationFlow(m.Outgoing), Incoming: newReplicationFlow(m.Incoming), Conflicts: map[string]uint64{},
 		Snapshot: m.Snapshot, Incomplete: m.Incomplete, Restored: m.Restored, UnsentSnapshot: m.UnsentSnapshot,
 		Limits: ReplicationLimits{Bandwidth: m.BytesPerSecond, JournalSize: m.JournalBytes, RetainedData: m.RetainedBytes, ConflictCopies: m.ConflictCopies},
+
+		Policies: PolicyMode(m.Policies), PolicyNote: printable.Escape(m.PolicyNote),
+		PolicyDifferences: []string{}, PolicyDifferenceCount: m.PolicyDifferenceCount,
+	}
+	for _, line := range m.PolicyDifferences {
+		s.PolicyDifferences = append(s.PolicyDifferences, printable.Escape(line))
 	}
 	maps.Copy(s.Conflicts, m.Conflicts)
 	if m.TokenExpiresNs != 0 {
@@ -176,7 +191,7 @@ func (s *ReplicationStatus) String() string {
 // explain returns the summary, followed by what is wrong and what to do.
 func (s *ReplicationStatus) explain() string {
 	text := s.String()
-	for _, more := range []string{cmp.Or(s.Alarm, s.LastError), s.NextStep} {
+	for _, more := range []string{cmp.Or(s.Alarm, s.LastError, s.sharedPolicyNote()), s.NextStep} {
 		if more != "" {
 			text += "; " + more
 		}

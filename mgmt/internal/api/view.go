@@ -83,13 +83,17 @@ func visible[T any](v *view, items []T, err error, keep func(*T) bool) ([]T, err
 	return items, cmp.Or(err, v.err)
 }
 
-// redactStatus returns s, or a copy without the last replication error, which may name a file.
+// redactStatus returns s, or a copy without the texts about replication that may name a file: the
+// last error, and the policy differences and their note.
 func (v *view) redactStatus(s *admin.Status) *admin.Status {
-	if v.all || s.Replication == nil || s.Replication.LastError == "" {
+	if v.all || s.Replication == nil {
 		return s
 	}
 	redacted := *s
 	redacted.Replication = v.redactReplication(s.Replication)
+	if s.Replication.LastError == "" {
+		return &redacted
+	}
 	hide := strings.NewReplacer(s.Replication.LastError, hiddenError).Replace
 	redacted.Health.Problems, redacted.Health.Reasons = nil, nil
 	for _, text := range s.Health.Problems {
@@ -104,11 +108,14 @@ func (v *view) redactStatus(s *admin.Status) *admin.Status {
 
 // redactReplication is like redactStatus. It accepts nil.
 func (v *view) redactReplication(s *admin.ReplicationStatus) *admin.ReplicationStatus {
-	if v.all || s == nil || s.LastError == "" {
+	if v.all || s == nil {
 		return s
 	}
 	redacted := *s
-	redacted.Alarm, redacted.LastError = strings.ReplaceAll(s.Alarm, s.LastError, hiddenError), hiddenError
+	redacted.PolicyDifferences, redacted.PolicyNote = []string{}, ""
+	if s.LastError != "" {
+		redacted.Alarm, redacted.LastError = strings.ReplaceAll(s.Alarm, s.LastError, hiddenError), hiddenError
+	}
 	return &redacted
 }
 

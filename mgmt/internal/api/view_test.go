@@ -54,6 +54,19 @@ func TestReplicationErrorsAreRedacted(t *testing.T) {
 	}
 }
 
+func TestPolicyDifferencesAreRedacted(t *testing.T) {
+	s := &admin.Status{Replication: &admin.ReplicationStatus{
+		PolicyDifferences: []string{"quota of /closed/secret"}, PolicyDifferenceCount: 1,
+		PolicyNote: "cannot merge /closed/secret",
+	}}
+	if got := userView().redactStatus(s).Replication; len(got.PolicyDifferences) > 0 || got.PolicyNote != "" || got.PolicyDifferenceCount != 1 {
+		t.Errorf("a user sees %#v", *got)
+	}
+	if got := (&view{all: true}).redactStatus(s).Replication; len(got.PolicyDifferences) != 1 || got.PolicyNote == "" {
+		t.Errorf("an administrator sees %#v", *got)
+	}
+}
+
 func TestStatusPathsAreRedacted(t *testing.T) {
 	for dir, mentions := range map[string]int{"/open/dir": 4, "/closed/dir": 0} {
 		text := fmt.Sprintf(`schedule "secret" of %q is failing: it was set for "/closed/secret"`, dir)

@@ -34,6 +34,12 @@ const replicationWaitHelp = `Show the state and the lag of both directions.
 With --wait, first make the clients of both sites commit their writes, and wait until each site has
 applied the other's changes. The exit status is 1 if that takes longer than the given time.`
 
+const replicationSetHelp = `Change this site's limits or conduit token, or the policy mode of both sites.
+
+With --policies shared, a change to a volume, quota or grant at either site applies to both. Where
+the sites differ at the switch, the lower limit and the narrower grant win, and what only one site
+has is copied. "cfs admin replication status" lists the differences. The sites must be connected.`
+
 // replicationCommand returns "cfs admin replication".
 func (f *adminFlags) replicationCommand() *cobra.Command {
 	var wait time.Duration
@@ -116,23 +122,33 @@ func (f *adminFlags) replicationSetCommand() *cobra.Command {
 	var s admin.ReplicationSettings
 	var bandwidth, journal, retained units.Bytes
 	var copies uint32
+	var policies string
 	given := func(flag string, value units.Bytes) *uint64 {
 		if !cmd.Flags().Changed(flag) {
 			return nil
 		}
 		return new(uint64(value))
 	}
-	cmd = f.command("set", "change this site's limits or conduit token", 0, func(r *adminRun) error {
+	cmd = f.command("set", "change this site's limits or conduit token, or share policies", 0, func(r *adminRun) error {
 		s.Bandwidth, s.JournalSize, s.RetainedData = given("bandwidth", bandwidth), given("journal-size", journal), given("retained-data", retained)
 		if cmd.Flags().Changed("conflict-copies") {
 			s.ConflictCopies = &copies
 		}
-		if cmp.Or(s.Bandwidth, s.JournalSize, s.RetainedData) == nil && s.ConflictCopies == nil && s.ConduitToken == "" {
+		if cmd.Flags().Changed("policies") {
+			mode := admin.PolicyMode(policies)
+			if mode != admin.PoliciesShared && mode != admin.PoliciesSeparate {
+				return cli.Usage("--policies", "invalid mode %q: want shared or separate", policies)
+			}
+			s.SharePolicies = new(mode == admin.PoliciesShared)
+		}
+		if cmp.Or(s.Bandwidth, s.JournalSize, s.RetainedData) == nil && s.ConflictCopies == nil && s.SharePolicies == nil && s.ConduitToken == "" {
 			return cli.Usage("set", "nothing to change: --help lists the settings")
 		}
 		return r.printReplication(r.SetReplication(r.ctx, s))
 	})
+	cmd.Long = replicationSetHelp
 	fl := cmd.Flags()
+	fl.StringVar(&policies, "policies", "", "`MODE` of volumes, quotas and grants at both sites: shared or separate")
 	fl.Var(&bandwidth, "bandwidth", "bytes per second that this site sends; 0 for no limit")
 	fl.Var(&journal, "journal-size", "size of the changes to keep for the other site before it needs a sync; 0 for 4GiB")
 	fl.Var(&retained, "retained-data", "size of the file data to keep for those changes; 0 for 5 % of the raw capacity")
@@ -186,6 +202,10 @@ func (r *adminRun) printReplication(s *admin.ReplicationStatus, err error) error
 		if s.UnsentSnapshot != "" {
 			row("unsent", "kept in /.snapshots/"+s.UnsentSnapshot+" at the site that made the changes")
 		}
+		row("policies", describePolicies(s))
+		for _, line := range policyDetails(s) {
+			row("", line)
+		}
 		row("ID map", s.IDMap)
 		if !s.TokenExpires.IsZero() {
 			row("token", "unused, valid until "+s.TokenExpires.Local().Format(time.DateTime))
@@ -206,6 +226,35 @@ func describeSite(name string, readOnly, paused bool) string {
 		name += ", paused"
 	}
 	return name
+}
+
+// describePolicies returns the policy mode, and whether the sites differ.
+func describePolicies(s *admin.ReplicationStatus) string {
+	mode, n := string(s.Policies), s.PolicyDifferenceCount
+	switch {
+	case n > 0 && s.Policies == admin.PoliciesShared:
+		return mode + ", " + units.Count(n, "change") + " pending"
+	case n > 0:
+		return mode + ", " + units.Count(n, "difference")
+	case s.Policies == admin.PoliciesSeparate && s.PolicyNote == "":
+		return mode + ", no differences"
+	}
+	return mode
+}
+
+// policyDetails returns the lines that follow the policy mode.
+func policyDetails(s *admin.ReplicationStatus) []string {
+	lines := slices.Clone(s.PolicyDifferences)
+	if listed := uint64(len(lines)); s.PolicyDifferenceCount > listed {
+		lines = append(lines, fmt.Sprintf("and %d more", s.PolicyDifferenceCount-listed))
+	}
+	if s.PolicyNote != "" {
+		lines = append(lines, s.PolicyNote)
+	}
+	if s.Policies == admin.PoliciesSeparate && s.PolicyDifferenceCount > 0 {
+		lines = append(lines, `"cfs admin replication set --policies shared" merges them; the narrower access wins`)
+	}
+	return lines
 }
 
 func describeLimits(l admin.ReplicationLimits) string {

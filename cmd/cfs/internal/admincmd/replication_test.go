@@ -344,6 +344,9 @@ func traceChanges(east, west *site) {
 
 func limitBandwidth(east, west *site) {
 	east.admin(2, "nothing to change", "replication set")
+	for _, flag := range []string{"--policies=", "--policies=both"} {
+		east.admin(2, "want shared or separate", "replication set", flag)
+	}
 	for _, flag := range []string{"--bandwidth", "--journal-size", "--retained-data"} {
 		east.admin(1, flag+": 4 B is too low", "replication set", flag, "4")
 	}
@@ -418,4 +421,32 @@ func clockAlarm(east, west *site) {
 	east.drain()
 	east.wantFile("/future", "x")
 	east.admin(0, `"state": "healthy"`, "status --json")
+}
+
+func TestPolicyStatusText(t *testing.T) {
+	const (
+		quota = "quota of /team: 4.0 MiB at east, none at west"
+		hint  = `"cfs admin replication set --policies shared" merges them; the narrower access wins`
+	)
+	for _, tc := range []struct {
+		mode  admin.PolicyMode
+		count uint64
+		note  string
+		want  []string
+	}{
+		{"", 0, "", []string{""}},
+		{admin.PoliciesShared, 0, "", []string{"shared"}},
+		{admin.PoliciesShared, 1, "", []string{"shared, 1 change pending", quota}},
+		{admin.PoliciesSeparate, 0, "", []string{"separate, no differences"}},
+		{admin.PoliciesSeparate, 0, "west is disconnected", []string{"separate", "west is disconnected"}},
+		{admin.PoliciesSeparate, 3, "", []string{"separate, 3 differences", quota, "and 2 more", hint}},
+	} {
+		s := &admin.ReplicationStatus{Policies: tc.mode, PolicyDifferenceCount: tc.count, PolicyNote: tc.note}
+		if tc.count > 0 {
+			s.PolicyDifferences = []string{quota}
+		}
+		if got := append([]string{describePolicies(s)}, policyDetails(s)...); !slices.Equal(got, tc.want) {
+			t.Errorf("got %q, want %q", got, tc.want)
+		}
+	}
 }

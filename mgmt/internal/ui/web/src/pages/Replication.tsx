@@ -103,6 +103,7 @@ function Sites({ status }: { status: Replication }) {
         <Flow from={site} to={peer} flow={status.outgoing} />
         <Flow from={peer} to={site} flow={status.incoming} />
       </div>
+      {status.policies && <Policies status={status} />}
       <Conflicts counts={status.conflicts} />
     </>
   );
@@ -142,6 +143,37 @@ function Flow({ from, to, flow }: { from: string; to: string; flow: ReplicationF
           }}
         />
       )}
+    </Card>
+  );
+}
+
+function Policies({ status }: { status: Replication }) {
+  const { policy_differences: listed, policy_difference_count: total, policy_note: note } = status;
+  const shared = status.policies === "shared";
+  return (
+    <Card title="Policies" aside={<Badge>{status.policies}</Badge>}>
+      <Facts
+        facts={{
+          "Quotas and grants": shared ? "apply to both sites" : "are set at each site",
+          [shared ? "Pending changes" : "Differences"]: total > 0 && (
+            <>
+              <div>{count(total)}</div>
+              {listed.map((line, i) => (
+                <div key={i}>
+                  <Name>{line}</Name>
+                </div>
+              ))}
+              {listed.length > 0 && total > listed.length && (
+                <div>{`and ${count(total - listed.length)} more`}</div>
+              )}
+            </>
+          ),
+          Note: note !== "" && <Advice>{capitalize(note)}</Advice>,
+          "To merge them": !shared && total > 0 && (
+            <code>cfs admin replication set --policies shared</code>
+          ),
+        }}
+      />
     </Card>
   );
 }
