@@ -40,16 +40,21 @@ func (s *Service) warnOfTokens(holder *cfs.Enrolled) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	var ids []string
 	for _, t := range a.Tokens {
-		whose := "its"
-		if holder.Token == "" && t.Role == holder.Role && t.Grant == holder.Grant && t.ExtraUses > 0 {
-			whose = "what may be its"
-		} else if t.ID != holder.Token {
-			continue
-		}
-		if t.ExpiresNS > time.Now().UnixNano() {
-			return fmt.Sprintf(`%s token is still valid, so the machine can enrol again after deleting its certificate: run "cfs admin token remove %s"`, whose, t.ID), nil
+		possible := holder.Token == "" && t.Role == holder.Role && t.Grant == holder.Grant && t.ExtraUses > 0
+		if (possible || t.ID == holder.Token) && t.ExpiresNS > time.Now().UnixNano() {
+			ids = append(ids, t.ID)
 		}
 	}
-	return "", nil
+	const warning = `%s token is still valid, so the machine can enrol again after deleting its certificate: run "cfs admin token remove %s"`
+	switch {
+	case len(ids) == 0:
+		return "", nil
+	case holder.Token != "":
+		return fmt.Sprintf(warning, "its", ids[0]), nil
+	case len(ids) == 1:
+		return fmt.Sprintf(warning, "what may be its", ids[0]), nil
+	}
+	return fmt.Sprintf(warning+` for it; "cfs admin token list" has %d reusable ones for the same access`, "what may be its", "ID", len(ids)), nil
 }
