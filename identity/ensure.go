@@ -3,8 +3,8 @@ package identity
 import (
 	"context"
 	"crypto/x509"
+	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/pki"
@@ -12,11 +12,11 @@ import (
 )
 
 // Ensure enrols with the token unless the store already has a usable identity. An identity is
-// unusable if it has expired, comes from another CA than the token, belongs to another node, or is
-// rejected by the servers.
+// unusable if it has expired, belongs to another node, or is rejected by the servers. One from
+// another CA than the token is unusable unless the FormerServers accept it.
 //
 // The error is of kind cfs.Denied if a usable identity has other access than the token gives, or if
-// the identity came from this token and has been revoked.
+// the identity has been revoked and the machine had this token before.
 func Ensure(ctx context.Context, e Enrolment) error {
 	token, err := pki.ParseToken(e.Token)
 	if err != nil {
@@ -31,33 +31,73 @@ func Ensure(ctx context.Context, e Enrolment) error {
 	if id == nil {
 		return e.enrol(ctx)
 	}
-	e.keepKey = id.Token() == token.ID
+	if !isOfCluster(id, token) {
+		if !e.Replace && e.NodeID == 0 {
+			if accepted, _ := e.probe(ctx, e.FormerServers); accepted {
+				return e.otherAccess(id)
+			}
+		}
+		return e.replace(ctx, id, token, "it comes from a different CA than the token")
+	}
 	same, known := token.Gives(id.Who)
-	same, known = same || e.keepKey, known || e.keepKey
-	reason := e.unusable(ctx, id, token)
+	if id.Token() == token.ID {
+		same, known = true, true
+	}
+	reason, accepted := e.examine(ctx, id)
 	switch {
 	case reason != "":
-		if !known && id.Token() == "" {
+		if !known && id.Token() == "" && !readHistory(e.Store).has(token.ID) {
 			e.Logger.Warn("cannot tell whether the unusable certificate came from this token; enrolling again", "dir", e.Store.Dir())
 		}
+		return e.replace(ctx, id, token, reason)
 	case same:
-		return nil
 	case !known:
 		e.Logger.Warn("the token is from an older version and cannot be compared; keeping the certificate and its access", "dir", e.Store.Dir(), "access", describe(id.Who))
-		return nil
 	case e.NodeID != 0:
 		e.Logger.Warn("the token is not one for a server; keeping the certificate", "dir", e.Store.Dir())
-		return nil
-	case !e.Replace || id.Who.Node != 0:
+	case !e.Replace:
 		return e.otherAccess(id)
 	default:
-		reason = "the token gives other access"
+		return e.replace(ctx, id, token, "the token gives other access")
+	}
+	if h := readHistory(e.Store); accepted && !e.Replace && e.NodeID == 0 && (h.Refused || id.Token() != token.ID && !h.has(token.ID)) {
+		e.record(h.accepted(token.ID))
+	}
+	return nil
+}
+
+// replace exchanges the token for a certificate in place of id. If the machine had the token
+// before, it presents the same key, so that a revocation holds.
+func (e *Enrolment) replace(ctx context.Context, id *pki.Identity, token pki.Token, reason string) error {
+	if id.Who.Node != 0 && e.NodeID == 0 {
+		return cfs.Errorf("identity directory "+e.Store.Dir(), cfs.Denied, "it belongs to server %d: use another directory", id.Who.Node)
+	}
+	h, remedy := readHistory(e.Store), "the certificate came from this token, so this machine needs a new one"
+	e.keepKey = id.Token() == token.ID
+	if !e.keepKey && !e.Replace && h.has(token.ID) {
+		e.keepKey = true
+		remedy = "this machine had the token while its certificate worked, so it needs a new one, or " + e.enrolCommand()
+	}
+	if e.keepKey && h.Refused && id.Expired(e.Now()) {
+		return cfs.Errorf("enrol", cfs.Denied, "the cluster has refused key %s before; %s", h.Key, remedy)
 	}
 	e.Logger.Info("replacing the stored certificate", "dir", e.Store.Dir(), "reason", reason)
-	if err = e.enrol(ctx); e.keepKey && cfs.KindOf(err) == cfs.Denied {
-		err = fmt.Errorf("%w; the certificate came from this token, so this machine needs a new one", err)
+	err := e.enrol(ctx)
+	if !e.keepKey || cfs.KindOf(err) != cfs.Denied {
+		return err
 	}
-	return err
+	if _, remote := errors.AsType[*wire.RemoteError](err); remote && !h.Refused {
+		h.Refused = true
+		e.record(h)
+	}
+	return fmt.Errorf("%w; %s", err, remedy)
+}
+
+// record saves a history. A failure is not fatal, because the directory may be read-only.
+func (e *Enrolment) record(h history) {
+	if err := h.write(e.Store); err != nil {
+		e.Logger.Info("cannot record the token", "err", err)
+	}
 }
 
 // describe returns the access of a certificate, for people.
@@ -71,40 +111,37 @@ func describe(who cfs.Principal) string {
 	return "the role " + who.Role.String()
 }
 
-func (e *Enrolment) otherAccess(id *pki.Identity) error {
-	remedy := fmt.Sprintf(`replace it with "cfs admin enrol --identity-dir %s --token TOKEN", or use another directory`, e.Store.Dir())
-	if id.Who.Node != 0 {
-		remedy = "use another directory"
-	}
-	return cfs.Errorf("", cfs.Denied, "the token gives other access than this machine's certificate, which is for %s: %s", describe(id.Who), remedy)
+// enrolCommand returns the command that replaces the store's certificate, in quotes.
+func (e *Enrolment) enrolCommand() string {
+	return fmt.Sprintf(`"cfs admin enrol --identity-dir %s --token TOKEN"`, e.Store.Dir())
 }
 
-// unusable returns the reason why id cannot be used, or "" if it can.
-func (e *Enrolment) unusable(ctx context.Context, id *pki.Identity, token pki.Token) string {
-	if _, err := token.Trusts([]*x509.Certificate{id.Authority}); err != nil {
-		return "it comes from a different CA than the token"
+func (e *Enrolment) otherAccess(id *pki.Identity) error {
+	remedy, access := "use another directory", describe(id.Who)
+	if id.Who.Node == 0 {
+		remedy = "replace it with " + e.enrolCommand() + ", or " + remedy
 	}
+	return cfs.Errorf("", cfs.Denied, "the token gives other access than this machine's certificate, which is for %s in cluster %s: %s", access, id.Who.ClusterID, remedy)
+}
+
+// examine returns the reason why id cannot be used, or "". accepted reports whether the cluster has
+// confirmed that it works.
+func (e *Enrolment) examine(ctx context.Context, id *pki.Identity) (reason string, accepted bool) {
 	switch {
 	case id.Expired(e.Now()):
-		return "it has expired"
+		return "it has expired", false
 	case id.Who.Node != e.NodeID && e.NodeID != 0:
-		return fmt.Sprintf("it belongs to node %d", id.Who.Node)
+		return fmt.Sprintf("it belongs to node %d", id.Who.Node), false
 	}
-	rejection := ""
-	for _, addr := range e.Servers {
-		if strings.HasPrefix(addr, unixPrefix) {
-			continue // Unix sockets do not use certificates.
-		}
-		conn, err := wire.Dial(ctx, addr, wire.DialConfig{
-			Network: e.Network, Hello: wire.Identity{Name: e.Name}, DialTimeout: probeTimeout, TLS: TLSWithClock(e.Store, e.Now),
-		})
-		if err == nil {
-			conn.Close()
-			return ""
-		}
-		if cfs.KindOf(err) == cfs.Denied {
-			rejection = err.Error()
-		}
+	accepted, rejection := e.probe(ctx, e.Servers)
+	if rejection != nil {
+		return rejection.Error(), false
 	}
-	return rejection
+	return "", accepted
+}
+
+// isOfCluster reports whether a certificate comes from the token's CA.
+func isOfCluster(id *pki.Identity, token pki.Token) bool {
+	_, err := token.Trusts([]*x509.Certificate{id.Authority})
+	return err == nil
 }

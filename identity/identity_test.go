@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/durable"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/pki/pkitest"
 	"github.com/claudefs/claudefs/wire"
@@ -53,6 +54,9 @@ func TestEnsureUsesTheTokenOnlyIfNeeded(t *testing.T) {
 	who := cfs.Principal{ClusterID: "lab", Role: cfs.RoleClient}
 	var requests atomic.Int32
 	addr := listenAs(t, pkitest.Signed(t, &ca, cfs.Principal{ClusterID: "lab", Role: cfs.RoleStorage, Node: 1}, now, time.Hour), func(_ context.Context, r *wire.Request) (wire.Response, error) {
+		if r.Op != wire.OpEnrol {
+			return wire.Response{Body: &wirepb.Answer{}}, nil
+		}
 		var req wirepb.Enrol
 		if err := r.Decode(&req); err != nil {
 			return wire.Response{}, err
@@ -88,6 +92,28 @@ func TestEnsureUsesTheTokenOnlyIfNeeded(t *testing.T) {
 	err = Ensure(t.Context(), Enrolment{Store: server, Servers: []string{addr}, Token: token.String(), Replace: true})
 	if cfs.KindOf(err) != cfs.Denied || server.Identity().Who.Node != 7 {
 		t.Errorf("a client's token replaced a server's certificate: %v", err)
+	}
+	server = pkitest.Signed(t, &foreign, server.Identity().Who, now, time.Hour)
+	if err = Ensure(t.Context(), Enrolment{Store: server, Servers: []string{addr}, Token: token.String()}); cfs.KindOf(err) != cfs.Denied {
+		t.Errorf("a client's token replaced the certificate of another cluster's server: %v", err)
+	}
+
+	former := listenAs(t, server, func(context.Context, *wire.Request) (wire.Response, error) {
+		return wire.Response{Body: &wirepb.Answer{}}, nil
+	})
+	e := Enrolment{Store: pkitest.Signed(t, &foreign, who, now, time.Hour), Servers: []string{addr}, FormerServers: []string{former}, Token: token.String()}
+	if err = Ensure(t.Context(), e); err == nil || !strings.Contains(err.Error(), "other access") {
+		t.Errorf("a certificate that works in another cluster: %v", err)
+	}
+
+	// A directory in place of the probe makes the store unwritable even for root.
+	if err := os.Mkdir(filepath.Join(e.Store.Dir(), durable.TempPrefix+"probe"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	requests.Store(0)
+	e.Replace = true
+	if err = Ensure(t.Context(), e); err == nil || !strings.Contains(err.Error(), "cannot save") || requests.Load() != 0 {
+		t.Errorf("an unwritable directory: %v, the token was used %d times", err, requests.Load())
 	}
 }
 

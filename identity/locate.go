@@ -5,10 +5,12 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -59,6 +61,8 @@ type Locator struct {
 	Gateway bool
 	// Replace is that of Enrolment.
 	Replace bool
+	// FormerServers is that of Enrolment.
+	FormerServers []string
 }
 
 // Open returns the identity for the cluster to which servers belong. If clusterID is empty, Open
@@ -81,12 +85,26 @@ func (l Locator) Open(ctx context.Context, servers []string, clusterID string) (
 		return nil, cfs.E("identity directory "+dir, cfs.Denied, ErrNotFound)
 	}
 	store, err := pki.OpenStore(dir)
-	if err != nil || l.Token == "" {
-		return store, err
+	// Files may not match while another process replaces them. Ensure reads them again.
+	if l.Token != "" && (err == nil || cfs.KindOf(err) == cfs.Corrupt) {
+		err = l.ensure(ctx, store, servers)
 	}
-	return store, Ensure(ctx, Enrolment{
-		Store: store, Servers: servers, Token: l.Token, Name: pki.ThisMachine(), Logger: l.Logger, Replace: l.Replace,
+	if cfs.KindOf(err) == cfs.Corrupt {
+		err = fmt.Errorf("%w; restore %s, or delete it and enrol with a token", err, dir)
+	}
+	return store, err
+}
+
+// ensure applies the token to the store.
+func (l Locator) ensure(ctx context.Context, store *pki.Store, servers []string) error {
+	err := Ensure(ctx, Enrolment{
+		Store: store, Servers: servers, Token: l.Token, Name: pki.ThisMachine(), Logger: l.Logger,
+		Replace: l.Replace, FormerServers: l.FormerServers,
 	})
+	if err == nil && !l.Admin && store.Identity().Who.Grant != 0 && slices.ContainsFunc(servers, isSocket) {
+		return cfs.Errorf("", cfs.Denied, "the token is for a grant, which a unix socket does not enforce: give the servers as HOST:PORT")
+	}
+	return err
 }
 
 // findDir returns the default identity directory for the cluster, or "" if the machine has no

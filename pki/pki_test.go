@@ -214,6 +214,10 @@ func TestToken(t *testing.T) {
 			t.Errorf("Gives(%+v) = %t, %t", c.who, same, known)
 		}
 	}
+	ofGrant, _, err := NewTokenFor(&cfs.CA{}, cfs.RoleClient, 5, time.Time{})
+	if err != nil || ofGrant.Role() != cfs.RoleClient || tok.Role() != cfs.RoleClient || released.Role() != cfs.RoleNone {
+		t.Errorf("roles %v, %v and %v: %v", ofGrant.Role(), tok.Role(), released.Role(), err)
+	}
 	got := must(ParseToken(" " + tok.String() + "\n"))(t)
 	if got != tok || !bytes.Equal(got.Hash(), kept.Hash) {
 		t.Errorf("%+v came back as %+v", tok, got)

@@ -59,6 +59,18 @@ func (t Token) Gives(who cfs.Principal) (same, known bool) {
 	return t.ID == id, strings.HasPrefix(t.ID, id[:len(id)/2])
 }
 
+// Role returns the role that the token gives, or cfs.RoleNone for a token of 0.3.0 or earlier.
+func (t Token) Role() cfs.Role {
+	for role := cfs.RoleStorage; role <= cfs.MaxRole; role++ {
+		if same, known := t.Gives(cfs.Principal{Role: role}); !known {
+			return cfs.RoleNone
+		} else if same {
+			return role
+		}
+	}
+	return cfs.RoleClient // It is for a grant.
+}
+
 // ValidTokenID reports whether s has the form of a token's ID.
 func ValidTokenID(s string) bool {
 	id, err := hex.DecodeString(s)

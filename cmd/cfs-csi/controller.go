@@ -42,7 +42,7 @@ type controllerFlags struct {
 }
 
 func newControllerCmd() *cobra.Command {
-	f := &controllerFlags{identity: clientcmd.Identity{Admin: true}}
+	f := &controllerFlags{identity: clientcmd.Identity{Admin: true, Roles: []cfs.Role{cfs.RoleAdmin}}}
 	cmd := &cobra.Command{Use: "controller", Short: "create, expand, snapshot, clone and delete volumes", Args: cobra.NoArgs}
 	fl := cmd.Flags()
 	fl.StringVar(&f.socket, "socket", "", "unix socket to serve on")

@@ -54,7 +54,7 @@ func (a *httpsAddress) Set(text string) error {
 }
 
 func newMgmtCmd() *cobra.Command {
-	f := &mgmtFlags{identity: clientcmd.Identity{Admin: true}}
+	f := &mgmtFlags{identity: clientcmd.Identity{Admin: true, Roles: []cfs.Role{cfs.RoleAdmin, cfs.RoleStorage}}}
 	f.config.Listen, f.config.Query.MemoryBytes = mgmt.DefaultListen, mgmt.DefaultQueryMemoryBytes
 	cmd := &cobra.Command{
 		Use:   "mgmt [--server HOST[:PORT][,HOST[:PORT]..]] [--listen HOST[:PORT]]",

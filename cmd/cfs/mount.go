@@ -131,6 +131,7 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 	f.addCache(fl)
 	f.identity.Add(fl)
 	f.identity.AddToken(fl)
+	f.identity.Roles = []cfs.Role{cfs.RoleClient, cfs.RoleGateway, cfs.RoleAdmin, cfs.RoleStorage}
 	fl.IntVar(&f.readyFD, "ready-fd", 0, "file descriptor on which the daemon reports its start")
 	// They fail only for a name that is not a flag.
 	_ = fl.MarkHidden("ready-fd")

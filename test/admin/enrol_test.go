@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/claudefs/claudefs/identity"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 
@@ -30,6 +32,24 @@ func TestEnrolCommand(t *testing.T) {
 	if stdout, stderr := enrol("monitor"); !strings.HasPrefix(stdout, "monitor ") || !strings.Contains(stderr, "token was not used") {
 		t.Errorf("a second token: got %q and %q, want the monitor certificate and a warning", stdout, stderr)
 	}
+
+	// A unix socket ignores certificates.
+	socket, confined := "--server="+c.SocketAddr(1), t.TempDir()
+	done(t, "admin", "grant", "create", "all", "--ro", "/", socket)
+	token := done(t, "admin", "token", "create", "--grant", "all", socket)
+	if _, stderr, err := harness.RunCFS(t, "nfs", "--export=/", socket, "--identity-dir", confined, "--token", token); err == nil || !strings.Contains(stderr, "the token has the role client") {
+		t.Fatalf("a gateway with a client's token: %v: %s", err, stderr)
+	}
+	store, err := identity.Locator{Dir: confined, Token: token}.Open(t.Context(), []string{c.SocketAddr(1)}, "")
+	if err == nil || !strings.Contains(err.Error(), "does not enforce") {
+		t.Fatalf("a grant's client at a socket: %v", err)
+	}
+	key := store.Identity().Who.Key
+	done(t, "admin", "revoke", key, socket)
+	token = done(t, "admin", "token", "create", "--grant", "all", socket)
+	testkit.Eventually(t, "the revoked certificate is replaced", func() bool {
+		return !strings.Contains(done(t, "admin", "enrol", socket, "--identity-dir", confined, "--token", token), key)
+	})
 
 	// Renewal works through the socket of every server, including the leader.
 	for _, socket := range []string{c.SocketAddr(1), c.SocketAddr(2), c.SocketAddr(3)} {

@@ -74,6 +74,42 @@ func TestRevokedMachineNeedsAnotherToken(t *testing.T) {
 	})
 }
 
+func TestRevocationOutlastsARenewedToken(t *testing.T) {
+	withTeams(t, func(ctx context.Context, w *teams) {
+		e := w.enrolled(ctx, w.token(ctx, time.Hour, admin.TokenOptions{}))
+		renewed := w.token(ctx, time.Hour, admin.TokenOptions{Uses: 9})
+		w.must(ensureWith(ctx, e, renewed))
+		w.succeeds(w.Admin.Revoke(ctx, e.Store.Identity().Who.Key))
+		time.Sleep(5 * time.Second)
+		w.wantRefusal("was revoked")(nil, ensureWith(ctx, e, renewed))
+		// By then the cluster may have forgotten the revocation.
+		later := e
+		later.Now = func() time.Time { return time.Now().Add(2 * pki.DefaultLifetime) }
+		w.wantRefusal("has refused key")(nil, ensureWith(ctx, later, renewed))
+		e.Replace = true
+		w.must(ensureWith(ctx, e, renewed))
+	})
+}
+
+func TestMachineOfARemovedGrantEnrolsAgain(t *testing.T) {
+	withTeams(t, func(ctx context.Context, w *teams) {
+		fleet := w.grant(teamGrant())
+		e := w.enrolled(ctx, fleet)
+		old := e.Store.Identity().Who.Grant
+		for _, addr := range w.Addrs { // Each server confirms the certificate, or names the leader.
+			at := e
+			at.Servers = []string{addr}
+			w.wantRefusal("other access")(nil, ensureWith(ctx, at, w.token(ctx, time.Hour, admin.TokenOptions{})))
+		}
+		w.succeeds(w.Admin.RemoveGrant(ctx, "team"))
+		next := w.grant(teamGrant())
+		w.wantRefusal("needs a new one")(nil, ensureWith(ctx, e, fleet))
+		if w.must(ensureWith(ctx, e, next)); e.Store.Identity().Who.Grant == old {
+			w.violated("the certificate was not replaced")
+		}
+	})
+}
+
 func TestStatusWarnsBeforeAFleetTokenEnds(t *testing.T) {
 	withTeams(t, func(ctx context.Context, w *teams) {
 		const month = 30 * 24 * time.Hour

@@ -85,7 +85,7 @@ type Gateway struct {
 
 // Add declares the flags.
 func (f *Gateway) Add(cmd *cobra.Command) {
-	*f = Gateway{identity: Identity{Gateway: true}, trace: true}
+	*f = Gateway{identity: Identity{Gateway: true, Roles: []cfs.Role{cfs.RoleGateway, cfs.RoleAdmin, cfs.RoleStorage}}, trace: true}
 	fl := cmd.Flags()
 	f.identity.Add(fl)
 	f.identity.AddToken(fl)

@@ -3,6 +3,7 @@ package clientcmd
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/spf13/pflag"
 
@@ -29,6 +31,8 @@ type Identity struct {
 	Enrolled bool   // prefer this machine's enrolment to a local server, even with Admin
 	Replace  bool   // let the token replace a certificate with other access
 	Root     string // overrides identity.DefaultRoot in tests
+	// Roles, if not empty, are those that the command can work with. Errors suggest the first.
+	Roles []cfs.Role
 }
 
 // Add declares --identity-dir and --tls.
@@ -51,7 +55,14 @@ func (f *Identity) Open(ctx context.Context, servers []string, clusterID string,
 		}
 		return nil, nil
 	}
+	// A certificate with the wrong role would spend the token, and then block the right one.
+	if role := f.TokenRole(); role != cfs.RoleNone && len(f.Roles) > 0 && !slices.Contains(f.Roles, role) {
+		return nil, cfs.Errorf("", cfs.Denied, `the token has the role %s: use one from "cfs admin token create --role %s"`, role, f.Roles[0])
+	}
 	locator := identity.Locator{Dir: f.Dir, Root: f.Root, Token: f.Token, Admin: f.Admin, Gateway: f.Gateway, Replace: f.Replace, Logger: log}
+	if f.Dir != "" { // A default directory belongs to one cluster.
+		locator.FormerServers = readServerList(filepath.Join(f.Dir, serversFile))
+	}
 	store, err := locator.Open(ctx, f.withKnownServers(servers, clusterID), clusterID)
 	switch {
 	case err == nil && store != nil:
@@ -68,25 +79,34 @@ func (f *Identity) Open(ctx context.Context, servers []string, clusterID string,
 	return store, ExplainDial(err)
 }
 
-// Keys returns the IDs of the keys that have a certificate in the directories that Open searches.
-func (f *Identity) Keys() []string {
+// TokenRole returns the role of the token, or cfs.RoleNone if that is unknown.
+func (f *Identity) TokenRole() cfs.Role {
+	token, err := pki.ParseToken(f.Token)
+	if err != nil {
+		return cfs.RoleNone // Open reports an invalid token.
+	}
+	return token.Role()
+}
+
+// Certificates returns the certificates in the directories that Open searches.
+func (f *Identity) Certificates() []*x509.Certificate {
 	root := cmp.Or(f.Dir, f.Root, identity.DefaultRoot)
 	dirs := []string{root}
 	entries, _ := os.ReadDir(root) // A machine that has not enrolled has no such directory.
 	for _, entry := range entries {
 		dirs = append(dirs, filepath.Join(root, entry.Name()))
 	}
-	var keys []string
+	var certs []*x509.Certificate
 	for _, dir := range dirs {
 		if !pki.Exists(dir) {
 			continue
 		}
 		// Open reports an unreadable directory if it is the one in use.
 		if store, err := pki.OpenStore(dir); err == nil && store.Identity() != nil {
-			keys = append(keys, store.Identity().Who.Key)
+			certs = append(certs, store.Identity().Cert)
 		}
 	}
-	return keys
+	return certs
 }
 
 // KeepIdentity renews the certificate in store, if there is one, until ctx ends.

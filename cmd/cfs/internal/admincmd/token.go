@@ -109,8 +109,8 @@ func (f *adminFlags) enrolCommand() *cobra.Command {
 	cmd.RunE = func(c *cobra.Command, _ []string) error {
 		// The default directory is an administrator's, whose certificate a mistaken token must not
 		// replace.
-		f.identity.Enrolled, f.identity.Replace = true, f.identity.Dir != ""
-		oldKeys := f.identity.Keys()
+		f.identity.Enrolled, f.identity.Replace = true, f.identity.Dir != "" || f.identity.TokenRole() == cfs.RoleAdmin
+		before := f.identity.Certificates()
 		servers, store, err := f.openIdentity(c.Context()) // It enrols if there is a token.
 		switch {
 		case err != nil:
@@ -121,7 +121,7 @@ func (f *adminFlags) enrolCommand() *cobra.Command {
 			if err := f.renew(c.Context(), servers, store); err != nil {
 				return clientcmd.ExplainDial(err)
 			}
-		case slices.Contains(oldKeys, store.Identity().Who.Key): // A token always enrols a new key.
+		case slices.ContainsFunc(before, store.Identity().Cert.Equal):
 			c.PrintErrf("warning: the token was not used, because %s has a valid %v certificate; "+
 				"pass another --identity-dir, or delete that directory\n",
 				store.Dir(), store.Identity().Who.Role)
