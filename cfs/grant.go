@@ -28,6 +28,14 @@ const (
 	GrantReadWrite
 )
 
+// GrantMerged, in the Flags of OpSetGrant, marks a change that follows the other site. It gets no
+// version of its own.
+const GrantMerged uint32 = 1
+
+// NoVolume is the GrantVolume.Volume of a directory that the other site has granted, and that is no
+// volume here.
+const NoVolume = ^VolumeID(0) - 1
+
 // GrantVolume gives access to a volume and to those nested in it.
 type GrantVolume struct {
 	Volume VolumeID

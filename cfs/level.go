@@ -58,9 +58,11 @@ const (
 	// LevelPolicies adds scratch volumes, grants that keep the permissions and user quotas above them,
 	// and one rule for quotas. It keeps the origins of a row that is relocated alone.
 	LevelPolicies
+	// LevelSharedPolicies adds the versions with which quotas and grants replicate.
+	LevelSharedPolicies
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelPolicies
+	MaxLevel = LevelSharedPolicies
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.

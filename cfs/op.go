@@ -195,6 +195,9 @@ const (
 	// OpSetMute stores the mute of a health check {Name: its code, Value: its state record, or
 	// nothing to remove it}.
 	OpSetMute
+	// OpMergePolicy stores quotas and grants' versions that were merged with the other site's {Ino:
+	// the root of the quotas' volume, Value: a repl.PolicyUpdate}.
+	OpMergePolicy
 	opKindEnd
 )
 

@@ -117,6 +117,7 @@ var opRules = [opKindEnd]opRule{
 
 	OpAcquireFile: {"acquire_file", BySession, LevelDelegations, RecallsAttr},
 	OpSetMute:     {"set_mute", ByLeader, LevelMutes, RecallsNothing},
+	OpMergePolicy: {"merge_policy", ByLeader, LevelSharedPolicies, recallsInode},
 }
 
 func (k OpKind) rule() opRule {

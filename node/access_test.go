@@ -320,6 +320,7 @@ const accessTable = `
 	op set_owner_quota      --------
 	op checkpoint           --------
 	op set_mute             --------
+	op merge_policy         --------
 	op replay               --------
 	op replicate            -----S--
 	op merge                -----S--

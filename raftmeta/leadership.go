@@ -56,6 +56,12 @@ func (l *Leadership) Propose(ctx context.Context, op cfs.Op) (cfs.Kind, error) {
 	return reply.Kind, nil
 }
 
+// FollowGrant replaces a grant with one that was merged with the other site's, and lets its clients
+// commit before they lose access. old is nil to create the grant, and next is nil to remove it.
+func (l *Leadership) FollowGrant(ctx context.Context, old, next *cfs.Grant) error {
+	return l.state.tenants.Follow(ctx, old, next)
+}
+
 // SyncSessions returns when every client has committed what it had buffered, and has the current
 // map.
 func (l *Leadership) SyncSessions(ctx context.Context) error { return l.n.raftLog.SyncSessions(ctx) }

@@ -75,7 +75,7 @@ func sampleExtents() []cfs.Extent {
 }
 
 func allMessages() []Message {
-	return []Message{new(Record), new(Step), new(Control), new(Stage), new(Config), new(Status), new(Inode), new(Conflict)}
+	return []Message{new(Record), new(Step), new(Control), new(Stage), new(Config), new(Status), new(Inode), new(Conflict), new(PolicyUpdate), new(PolicyState)}
 }
 
 // zero returns a zero message of the same type as m.
@@ -134,7 +134,8 @@ func TestWrongLengthIsRefused(t *testing.T) {
 		for n := range b {
 			cut := zero(m)
 			err := Decode(b[:n], cut)
-			if x, ok := cut.(interface{ Extended() bool }); ok && err == nil && !x.Extended() && bytes.Equal(Encode(cut), b[:n]) {
+			_, extensible := cut.(interface{ Extended() bool })
+			if _, isStep := cut.(*Step); (extensible || isStep) && err == nil && bytes.Equal(Encode(cut), b[:n]) {
 				continue // It is the whole message of an earlier level.
 			}
 			if !errors.Is(err, cfs.BadRequest) {

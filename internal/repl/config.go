@@ -55,6 +55,9 @@ type Config struct {
 	Promoted, Held bool
 	// Transition is not stored.
 	Transition Transition
+
+	// Policies needs cfs.LevelSharedPolicies.
+	Policies PolicyEpoch
 }
 
 // Code implements Message.
@@ -77,11 +80,14 @@ func (x *Config) Code(c *Codec) {
 	c.Extension(x.Extended, func() {
 		c.Flags(&x.Promoted, &x.Held)
 		x.Transition.code(c)
+		c.Extension(func() bool { return x.Policies != 0 }, func() { Uint(c, &x.Policies) })
 	})
 }
 
-// Extended reports whether a field of cfs.LevelSharing is set.
-func (x *Config) Extended() bool { return x.Promoted || x.Held || x.Transition != Transition{} }
+// Extended reports whether a field of cfs.LevelSharing or above is set.
+func (x *Config) Extended() bool {
+	return x.Promoted || x.Held || x.Transition != Transition{} || x.Policies != 0
+}
 
 // Counters are above every inode number, link ID and version time that a site has seen.
 type Counters struct{ Inodes, Links, Clock uint64 }

@@ -7,8 +7,12 @@ import (
 )
 
 // VolumeXattr names the register that says whether a directory is the root of a volume. It
-// replicates like an extended attribute without a value, but users cannot see or set it.
+// replicates like an extended attribute, but users cannot see or set it.
 const VolumeXattr = "cfs.volume"
+
+// VolumeInherits is the value of VolumeXattr for a volume that inherits user and group quotas,
+// while the sites share policies. The value is empty otherwise.
+const VolumeInherits = "\x01"
 
 // NoCut is the Content.Cut of a change that truncates nothing.
 const NoCut = ^uint64(0)

@@ -20,6 +20,9 @@ type Step struct {
 	Hint bool
 	// Force sets the registers even if they are not newer. It needs a site that is Mirroring.
 	Force bool
+	// Inherit lowers the quotas of a volume to those of a directory that is merged into it. It needs
+	// shared policies.
+	Inherit []Policy
 }
 
 // Code implements Message.
@@ -28,6 +31,7 @@ func (s *Step) Code(c *Codec) {
 	c.Version(&s.Was)
 	c.Version(&s.Guard)
 	c.Flags(&s.PublishLink, &s.PublishPermissions, &s.PublishInode, &s.Hint, &s.Force)
+	c.Extension(func() bool { return len(s.Inherit) > 0 }, func() { List(c, &s.Inherit, (*Policy).Code) })
 }
 
 // SpoolIno is a number that no inode has. Its stage keeps the stripes that were copied from the

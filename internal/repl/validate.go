@@ -101,7 +101,7 @@ func (b *Birth) valid() bool {
 
 func (x *Xattr) valid() bool {
 	if x.Name == VolumeXattr {
-		return len(x.Value) == 0
+		return len(x.Value) == 0 || string(x.Value) == VolumeInherits
 	}
 	return cfs.CheckXattrName(x.Name) == cfs.KindOK && !IsPermissionXattr(x.Name) && len(x.Value) <= cfs.MaxXattrValue
 }

@@ -134,7 +134,7 @@ func TestInvalidInodes(t *testing.T) {
 			"capability":     func(n *Inode) { n.Xattrs[0].Name = perm.CapabilityXattr },
 			"digest":         func(n *Inode) { n.Xattrs[0].Name = cfs.XattrDigest },
 			"long value":     func(n *Inode) { n.Xattrs[0] = Xattr{Name: "user.a", Value: tooLong} },
-			"volume's value": func(n *Inode) { n.Xattrs[0].Value = []byte{1} },
+			"volume's value": func(n *Inode) { n.Xattrs[0].Value = []byte{2} },
 			"root as volume": func(n *Inode) { n.Ino, n.Links = cfs.RootIno, nil },
 		}},
 		{validEdit, "invalid content", map[string]func(*Inode){

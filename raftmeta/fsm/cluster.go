@@ -19,6 +19,9 @@ func (t *tx) editor() config.Editor { return config.Editor{Reader: t.config(), W
 
 // configure executes an operation of package config, and updates the state that depends on it.
 func (t *tx) configure(op *cfs.Op, _ *cfs.Result) cfs.Kind {
+	if op.Kind == cfs.OpSetGrant {
+		return policyWriter{t}.setGrant(op)
+	}
 	before := t.MapChanges()
 	k := t.editor().Apply(op)
 	switch {

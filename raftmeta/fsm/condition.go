@@ -20,6 +20,7 @@ func (t *tx) transition(x repl.Transition) {
 	t.SetCounter(schema.Condition, uint64(now))
 	if x.Set.Has(repl.Discarding) {
 		t.outbox.resetStream(cmp.Or(t.outboxState().Stream+t.Index, 1))
+		policyWriter{t}.doubt()
 	}
 	t.absences.setReadOnly(t.replicationConfig().ReadOnly || now.Has(repl.Rewound))
 	t.forgetFeatures()
@@ -32,6 +33,7 @@ func (t *tx) rewind() {
 		t.SetCounter(schema.RewoundIndex, t.Counter(schema.Applied))
 	}
 	t.SetCounter(schema.LostFrom, t.Counter(schema.HybridClock)+1)
+	policyWriter{t}.doubt()
 	t.transition(repl.Transition{Set: repl.Rewound | repl.Mirroring})
 }
 

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
@@ -28,6 +29,9 @@ type features struct {
 	readOnly  bool
 	lostFrom  uint64         // see schema.LostFrom
 	outbox    *schema.Outbox // see view.outboxState
+	// These are set only at a paired site of cfs.LevelSharedPolicies.
+	listsPolicies bool
+	policyEpoch   repl.PolicyEpoch
 
 	backupList []*schema.Backup // see view.backups
 	search     snapshotSearch   // see view.newestIn
@@ -53,6 +57,9 @@ func (vw *view) features() *features {
 	}
 	if f.registers = f.replicated && level >= cfs.LevelReplication; f.registers {
 		f.paired, f.readOnly, f.lostFrom = vw.Counter(schema.Pairing) != 0, vw.Counter(schema.ReadOnly) != 0, vw.Counter(schema.LostFrom)
+	}
+	if f.listsPolicies = f.paired && level >= cfs.LevelSharedPolicies; f.listsPolicies {
+		f.policyEpoch = repl.PolicyEpoch(vw.Counter(schema.PolicyEpoch))
 	}
 	return f
 }

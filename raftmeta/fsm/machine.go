@@ -270,10 +270,11 @@ var handlers = [256]func(t *tx, op *cfs.Op, res *cfs.Result) cfs.Kind{
 
 	cfs.OpSuspendSession: (*tx).suspendSession,
 	cfs.OpSetRangeHolder: (*tx).setRangeHolder,
-	cfs.OpSetOwnerQuota:  func(t *tx, op *cfs.Op, _ *cfs.Result) cfs.Kind { return t.owners.setQuota(op) },
+	cfs.OpSetOwnerQuota:  (*tx).setOwnerQuota,
 	cfs.OpCheckpoint:     (*tx).checkpoint,
 	cfs.OpReplay:         (*tx).replayStep,
 	cfs.OpAcquireFile:    (*tx).acquireFile,
+	cfs.OpMergePolicy:    func(t *tx, op *cfs.Op, _ *cfs.Result) cfs.Kind { return policyWriter{t}.update(op) },
 }
 
 func (t *tx) op(op *cfs.Op, res *cfs.Result) cfs.Kind {

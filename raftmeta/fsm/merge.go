@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"slices"
+
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/invariants"
 	"github.com/claudefs/claudefs/internal/repl"
@@ -34,7 +36,7 @@ func (mg *merger) apply() cfs.Kind {
 	case repl.Decode(op.Value, s) != nil || s.Validate() != nil || !wellFormed(op, s):
 		return cfs.Invalid
 	}
-	if s.Force && !mg.condition().Has(repl.Mirroring) {
+	if s.Force && !mg.condition().Has(repl.Mirroring) || !mg.mayHavePolicies() {
 		return cfs.Invalid
 	}
 	mg.merging = true
@@ -57,6 +59,15 @@ func (mg *merger) apply() cfs.Kind {
 		return cfs.Conflict
 	}
 	return mg.mergeInto(n)
+}
+
+// mayHavePolicies reports whether the site accepts the parts of the step that concern policies.
+func (mg *merger) mayHavePolicies() bool {
+	s := &mg.step
+	if !mg.features().listsPolicies {
+		return len(s.Inherit) == 0 && !slices.ContainsFunc(s.Xattrs, func(x repl.Xattr) bool { return x.Name == repl.VolumeXattr && len(x.Value) > 0 })
+	}
+	return len(s.Inherit) <= repl.MaxPolicyBatch && !slices.ContainsFunc(s.Inherit, func(p repl.Policy) bool { return !p.Valid() || p.Dir == 0 })
 }
 
 // wellFormed reports whether a step and its operation agree.
@@ -135,6 +146,7 @@ func (mg *merger) mergeInto(n *schema.Inode) cfs.Kind {
 			return k
 		}
 	}
+	policyWriter{mg.tx}.inherit(n.Ino, s.Inherit)
 	mg.outbox.publishStep(n, s)
 	mg.journal.recordStep(n, &before, op, s)
 	if n.IsDir() && mg.Counter(schema.Relabelling) == uint64(schema.AnyVolume) {
@@ -216,7 +228,7 @@ func (mg *merger) mergeXattr(n *schema.Inode, x *repl.Xattr, force bool) cfs.Kin
 		return mg.dissolveVolume(n)
 	case volume:
 		mg.images.dying.ino = 0 // The inode's own record has its cover from here on.
-		return mg.createVolume(n, false)
+		return mg.createVolume(n, len(x.Value) > 0)
 	case x.Removed:
 		mg.del(schema.XattrKey(n.Ino, x.Name))
 	default:

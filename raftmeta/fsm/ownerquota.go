@@ -211,6 +211,11 @@ func (ot ownerTable) reap() {
 	}
 	keys, all := ot.FirstKeys(schema.CountedKey(v), schema.CountedKey(v+1), ownerBatch)
 	if all {
+		var versions [][]byte
+		versions, all = ot.FirstKeys(schema.QuotaVersionsKey(v), schema.QuotaVersionsKey(v+1), ownerBatch)
+		keys = append(keys, versions...)
+	}
+	if all {
 		keys = append(keys, queue[0])
 	}
 	for _, key := range keys {

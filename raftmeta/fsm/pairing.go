@@ -22,7 +22,7 @@ func (t *tx) setReplication(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	old := t.replicationConfig()
 	switch {
 	case len(op.Value) > repl.MaxConfigBytes || repl.Decode(op.Value, &c) != nil || c.Site > 1 || c.Clock > math.MaxInt64,
-		c.Extended() && !t.features().sharing:
+		c.Extended() && !t.features().sharing, c.Policies != 0 && t.Level() < cfs.LevelSharedPolicies:
 		return cfs.Invalid
 	case c.Revision != old.Revision+1:
 		return cfs.Conflict
@@ -37,6 +37,9 @@ func (t *tx) setReplication(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	}
 	if c.Clock != 0 {
 		t.RaiseCounter(schema.HybridClock, c.Clock)
+	}
+	if c.Policies != old.Policies {
+		t.SetCounter(schema.PolicyEpoch, uint64(c.Policies))
 	}
 	t.transition(c.Transition)
 	t.absences.setReadOnly(c.ReadOnly || t.condition().Has(repl.Rewound))

@@ -61,6 +61,8 @@ func (vw *view) xattrRegister(n *schema.Inode, name string) repl.Xattr {
 	x, present := repl.Xattr{Name: name}, n.IsVolumeRoot
 	if name != repl.VolumeXattr {
 		x.Value, present = txn.Load(&vw.View, schema.XattrKey(n.Ino, name), schema.DecodeBytes)
+	} else if present && vw.features().policyEpoch.Shared() && len(vw.volume(n.Volume).ChargedTo) > 0 {
+		x.Value = []byte(repl.VolumeInherits)
 	}
 	x.Removed = !present
 	var versioned bool

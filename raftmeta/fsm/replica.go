@@ -202,7 +202,9 @@ func (r Replica) Place(i cfs.Ino) (repl.Place, bool) {
 
 // DirSettings says what a site has attached to a directory. None of it is replicated.
 type DirSettings struct {
-	Snapshots, Schedules, Quota bool
+	Snapshots, Schedules bool
+	// Quota is set for a volume with quotas or grants, unless the sites share policies.
+	Quota bool
 	// VolumeSnapshots is set for the root of a volume in which any directory has snapshots.
 	VolumeSnapshots bool
 }
@@ -219,6 +221,6 @@ func (vw *view) dirSettings(dir cfs.Ino) DirSettings {
 		Snapshots:       n.HasSnapshots,
 		VolumeSnapshots: n.IsVolumeRoot && vw.volume(n.Volume).Snapshots > 0,
 		Schedules:       vw.AnyKey(schema.ScheduleKey(dir, "")),
-		Quota:           n.IsVolumeRoot && (vw.volume(n.Volume).Quota != cfs.Quota{} || vw.countedBelow(n.Volume) != 0 || vw.config().IsGranted(n.Volume)),
+		Quota:           !vw.features().policyEpoch.Shared() && vw.hasPolicy(n),
 	}
 }

@@ -18,10 +18,18 @@ func (t *tx) makeScratch(n *schema.Inode, v *schema.Volume) cfs.Kind {
 	case v.Inodes > 1 || !t.isEmpty(n.Ino):
 		return cfs.NotEmpty
 	}
-	// The root itself stays in the snapshots above it.
-	v.ScratchSince, n.Scratch, n.IsShared = t.Index, true, true
-	t.putInode(n)
+	t.setScratch(n, v, true)
 	return cfs.KindOK
+}
+
+// setScratch changes whether a volume is a scratch volume. The snapshots above it go on preserving
+// the rows that it has already. The caller stores v.
+func (t *tx) setScratch(n *schema.Inode, v *schema.Volume, scratch bool) {
+	// The root itself stays in the snapshots above it.
+	if v.ScratchSince, n.Scratch, n.IsShared = 0, scratch, true; scratch {
+		v.ScratchSince = t.Index
+	}
+	t.putInode(n)
 }
 
 // scratchSince returns when the nearest scratch volume began that a row of a volume was born in, or

@@ -121,8 +121,17 @@ func (t *tx) setVolume(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	t.setQuota(&v, op.Quota)
 	t.putVolume(&v)
 	t.ChangeMap()
+	policyWriter{t}.changedQuota(repl.PolicyKey{Dir: n.Ino})
 	res.Attr = n.Attr
 	return cfs.KindOK
+}
+
+func (t *tx) setOwnerQuota(op *cfs.Op, _ *cfs.Result) cfs.Kind {
+	k := t.owners.setQuota(op)
+	if k == cfs.KindOK {
+		policyWriter{t}.changedQuota(repl.PolicyKey{Dir: op.Ino, Kind: cfs.OwnerKind(op.Flags), ID: uint32(op.Index)})
+	}
+	return k
 }
 
 func (t *tx) setQuota(v *schema.Volume, q cfs.Quota) {
@@ -150,7 +159,7 @@ func (t *tx) createVolume(n *schema.Inode, inherits bool) cfs.Kind {
 		return cfs.Busy
 	case above > cfs.MaxVolumeDepth:
 		return cfs.Loop
-	case t.Counter(schema.Volumes) >= cfs.MaxVolumes || t.Counter(schema.LastVolume)+1 >= uint64(schema.AnyVolume):
+	case t.Counter(schema.Volumes) >= cfs.MaxVolumes || t.Counter(schema.LastVolume)+1 >= uint64(cfs.NoVolume):
 		return cfs.NoSpace
 	}
 	t.AddCounter(schema.Volumes, 1)
@@ -164,9 +173,11 @@ func (t *tx) createVolume(n *schema.Inode, inherits bool) cfs.Kind {
 		t.putVolume(&parent)
 	}
 	t.putVolume(&v)
+	removal := t.xattrRegister(n, repl.VolumeXattr).Version
 	n.IsVolumeRoot, n.Volume = true, v.ID
 	t.versions.changedXattr(n, repl.VolumeXattr)
 	t.putInode(n)
+	policyWriter{t}.createdVolume(n.Ino, removal)
 	t.changeVolumes()
 	if !empty {
 		t.startRelabelling(v.ID, n.Ino)
@@ -214,6 +225,7 @@ func (t *tx) retireVolume(v *schema.Volume, state cfs.VolumeState) {
 	t.AddCounter(schema.Volumes, ^uint64(0))
 	t.setQuota(v, cfs.Quota{})
 	t.owners.retire(v.ID)
+	policyWriter{t}.retiredVolume(v)
 	v.State = state
 	t.putVolume(v)
 }

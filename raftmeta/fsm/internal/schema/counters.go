@@ -108,6 +108,11 @@ const (
 	// HybridClock is the Time of the last version. It is separate from Stamp, which sets ctimes and
 	// expires tokens, so that another site's clock cannot affect those.
 	HybridClock = "hybrid-clock"
+
+	// These are the fields of repl.PolicyState.
+	PolicyEpoch   = "policy-epoch"
+	PolicyChanges = "policy-changes"
+	PolicyDoubt   = "policy-doubt"
 )
 
 // CounterKey returns the key of a counter.

@@ -18,6 +18,10 @@ const (
 	PairingProvenance = 'p' // stripe
 	PairingCopies     = 'q' // site, stripe
 	pairingSweep      = 'w'
+
+	PairingGrantVersion = 'n' // name
+	PairingQuotaVersion = 'v' // volume, owner
+	pairingPolicyChange = 'y' // number
 )
 
 // PairingKey returns the key of a single row of replication, or the prefix of a kind of rows.

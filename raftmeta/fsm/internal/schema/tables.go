@@ -215,6 +215,8 @@ func validPairing(k, v []byte) bool {
 	case PairingProvenance:
 		var row ProvenanceRow
 		return DecodeMessage(v, &row) && bytes.Equal(k, ProvenanceKey(row.Stripe))
+	case PairingGrantVersion, PairingQuotaVersion, pairingPolicyChange:
+		return validPolicyRow(k, v)
 	case PairingCopies:
 		return len(k) == len(CopiesKey(repl.Origin{})) && DecodeMessage(v, &CopiesRow{})
 	}
