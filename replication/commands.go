@@ -54,6 +54,7 @@ func (l *leader) execute(ctx context.Context, req *wirepb.Replication) (_ *wirep
 		return nil, err
 	}
 	l.refreshPeer(ctx)
+	l.refreshPolicies(ctx)
 	status, err := l.status()
 	if err == nil {
 		status.UnsentSnapshot = unsent
@@ -85,6 +86,11 @@ func (c *command) change(ctx context.Context) (err error) {
 	c.cfg.Logger.Info("admin command executed", "action", action.String())
 	if _, err := c.activeSettings(ctx); err != nil {
 		return err
+	}
+	if p := c.policies.Load(); p != nil && c.req.SharePolicies != nil {
+		if _, err := p.Sync(ctx); err != nil { // The request makes the peer switch.
+			return err
+		}
 	}
 	if action == wirepb.Replication_PROMOTE || action == wirepb.Replication_DEMOTE {
 		return c.site.SyncSessions(ctx)
@@ -200,6 +206,7 @@ func (c *command) unpair(_ context.Context, next *settings) error {
 		}
 	}
 	next.trust, next.Pairing, next.Paused, next.JoinReadOnly = next.trust.Unpair(), 0, false, false
+	next.Policies = 0
 	next.clearIDMap()
 	return nil
 }
@@ -264,6 +271,11 @@ func (c *command) set(ctx context.Context, next *settings) error {
 	}
 	if err := checkLimits(req); err != nil {
 		return err
+	}
+	if req.SharePolicies != nil {
+		if err := c.choosePolicies(next, *req.SharePolicies); err != nil {
+			return err
+		}
 	}
 	setIfGiven(&next.BytesPerSecond, req.BytesPerSecond)
 	setIfGiven(&next.JournalBytes, req.JournalBytes)

@@ -8,9 +8,9 @@
 //	go s.Lead(ctx, leadership)
 //	reply, err := s.Serve(ctx, request)
 //
-// The service joins three parts. Package link connects to the other site, the peer, through the
+// The service joins several parts. Package link connects to the other site, the peer, through the
 // conduit. Package stream has the source, which serves this site's changes, and the applier, which
-// merges the peer's. Package idmap translates owners.
+// merges the peer's. Package idmap translates owners, and package policy merges quotas and grants.
 //
 // All durable state is in the site's state machine. Commands only replace the stored configuration.
 // One goroutine then starts and stops the link and the streams to match it.

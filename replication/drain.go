@@ -22,7 +22,8 @@ const (
 )
 
 // drain returns when each site has applied what the other's clients had written before the call,
-// and the repairs that this caused. It outlasts outages and pauses, but not a hold.
+// the repairs that this caused, and shared policies. It outlasts outages and pauses, but not a
+// hold.
 func (l *leader) drain(ctx context.Context) error {
 	d := &drainer{leader: l, start: time.Now()}
 	if !l.stored.Load().needsLink() {
@@ -31,6 +32,9 @@ func (l *leader) drain(ctx context.Context) error {
 	err := d.syncSessions(ctx)
 	for round, idle := 0, false; err == nil && !idle && round < maxDrainRounds; round++ {
 		idle, err = d.round(ctx)
+	}
+	if err == nil {
+		err = d.settlePolicies(ctx)
 	}
 	if err == nil && d.rewound { // Its clients have yet to learn that it takes writes again.
 		err = d.syncSessions(ctx)

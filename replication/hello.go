@@ -68,11 +68,21 @@ func (l *leader) pair(_ context.Context, p link.Peer, old, trust link.Trust) err
 	if err != nil {
 		return err
 	}
+	own, err := l.ownReport(l.stored.Load())
+	if err != nil {
+		return err
+	}
 	err = l.update(func(next *settings) error {
 		if next.trust != old {
 			return cfs.Errorf("", cfs.Conflict, "the settings of %s changed during the handshake", old.Site())
 		}
 		if next.trust = trust; p.Pairing == link.Admit {
+			// A new pair shares its policies, and one with a rebuilt site goes on as before.
+			if shared := next.Pairing == 0 || next.Policies.Shared(); shared && min(own.level, peer.level) >= cfs.LevelSharedPolicies {
+				next.Policies = 1
+			} else {
+				next.Policies = 0
+			}
 			next.Pairing = 1 + rand.Uint64N(math.MaxUint64)
 		} else {
 			next.Pairing, next.Site, next.Join = peer.pairing, 1-peer.site, &peer.status.Counters

@@ -17,14 +17,17 @@ const (
 
 // The first byte of a request to the peer says what follows. The numbers are stable.
 const (
-	callStream     byte = iota + 1 // a request for the source
-	callStreamBulk                 // the same, on the bulk lane
-	callReport                     // a report; the response is the peer's
-	callCommit                     // nothing; returns when the peer's clients have committed
-	callTrace                      // a ReplicationTraceFilter; the response is a ReplicationReply
-	callUnsent                     // a repl.Status; the response is empty if nothing is unsent
-	callSetAside                   // nothing; the response names the peer's snapshot
-	callRelease                    // nothing; the peer ends its hold
+	callStream       byte = iota + 1 // a request for the source
+	callStreamBulk                   // the same, on the bulk lane
+	callReport                       // a report; the response is the peer's
+	callCommit                       // nothing; returns when the peer's clients have committed
+	callTrace                        // a ReplicationTraceFilter; the response is a ReplicationReply
+	callUnsent                       // a repl.Status; the response is empty if nothing is unsent
+	callSetAside                     // nothing; the response names the peer's snapshot
+	callRelease                      // nothing; the peer ends its hold
+	callStreamMarked                 // like callStream; the response is a marked
+	callPolicies                     // a policy.Request
+	callSettle                       // nothing; the response is a settled
 )
 
 // call sends a request to the peer.
@@ -48,6 +51,12 @@ func (l *leader) servePeer(ctx context.Context, request []byte) ([]byte, error) 
 	switch kind, body := request[0], request[1:]; kind {
 	case callStream, callStreamBulk:
 		return l.serveStream(ctx, kind == callStreamBulk, body)
+	case callStreamMarked:
+		return l.serveMarked(ctx, body)
+	case callPolicies:
+		return l.servePolicies(ctx, body)
+	case callSettle:
+		return l.serveSettle(ctx)
 	case callReport:
 		return l.serveReport(ctx, body)
 	case callCommit:

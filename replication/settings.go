@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/replication/internal/idmap"
 	"github.com/claudefs/claudefs/replication/internal/link"
+	"github.com/claudefs/claudefs/replication/internal/stream"
 )
 
 // maxIDMapBytes bounds the canonical form of an ID map, and leaves room for the other settings.
@@ -33,6 +34,15 @@ func (s *settings) needsLink() bool {
 }
 
 func (s *settings) clearIDMap() { s.IDMap, s.ids, s.idHash = nil, nil, "" }
+
+// translator returns the map from the peer's IDs to this site's, or nil for the identity.
+func (s *settings) translator() stream.IDMap {
+	if s.ids == nil {
+		return nil
+	}
+	ids, _ := s.ids.To(s.trust.Site()) // The commands accept only a map that names this site.
+	return ids
+}
 
 // setIDMap parses an ID map file.
 func (s *settings) setIDMap(file []byte) error {

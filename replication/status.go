@@ -64,6 +64,7 @@ func (l *leader) status() (*wirepb.ReplicationStatus, error) {
 	}
 	s := x.status(&l.sent, &l.received)
 	s.Target = l.target(x.settings)
+	l.describePolicies(s)
 	if s.Incoming.GetSetAside() > 0 {
 		err = l.view(func(r fsm.Replica) {
 			for _, ino := range r.SetAside(0, maxListedInodes) {

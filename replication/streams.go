@@ -22,23 +22,22 @@ const (
 
 // streams runs the source and the applier of one pairing, on one session.
 type streams struct {
-	l      *leader
-	ctx    context.Context
-	cancel context.CancelFunc
-	done   chan struct{}
-	ready  chan struct{} // closed when source is set
-	source *stream.Source
+	l        *leader
+	policies *policies
+	ctx      context.Context
+	cancel   context.CancelFunc
+	done     chan struct{}
+	ready    chan struct{} // closed when source is set
+	source   *stream.Source
 }
 
 func (l *leader) startStreams(s *settings) *streams {
-	t := &streams{l: l, done: make(chan struct{}), ready: make(chan struct{})}
+	t := &streams{l: l, policies: l.policies.Load(), done: make(chan struct{}), ready: make(chan struct{})}
 	t.ctx, t.cancel = context.WithCancel(l.ctx)
 	cfg := stream.Config{
-		Pairing: s.Pairing, State: l.site, Log: l.cfg.Logger, Now: l.cfg.Now, Peer: t,
-		Observe: func(e stream.Event) { l.observe(s, e) },
-	}
-	if s.ids != nil {
-		cfg.IDs, _ = s.ids.To(s.trust.Site()) // The commands accept only a map that names this site.
+		Pairing: s.Pairing, State: l.site, Log: l.cfg.Logger, Now: l.cfg.Now, Peer: t, IDs: s.translator(),
+		PeerGrants: t.policies.PeerGrants,
+		Observe:    func(e stream.Event) { l.observe(s, e) },
 	}
 	go t.run(cfg)
 	return t
@@ -100,15 +99,15 @@ func (t *streams) backOff(err error) {
 
 // Call implements stream.Peer. It waits while the peer is disconnected or paused, and during a
 // clock alarm.
-func (t *streams) Call(ctx context.Context, bulk bool, request []byte) ([]byte, error) {
+func (t *streams) Call(ctx context.Context, bulk bool, request []byte) (response []byte, err error) {
 	if err := t.l.awaitPeer(ctx); err != nil {
 		return nil, err
 	}
-	kind := callStream
 	if bulk {
-		kind = callStreamBulk
+		response, err = t.l.call(ctx, callStreamBulk, request)
+	} else {
+		response, err = t.policies.callSource(ctx, request)
 	}
-	response, err := t.l.call(ctx, kind, request)
 	t.l.received.add(len(response))
 	return response, err
 }

@@ -41,7 +41,7 @@ func (a *attempt) mayMerge(x, y *link) bool {
 		return false
 	}
 	to, from := a.bySurvival(x, y)
-	return (a.vacant(to) || commonPermissions(to.node, from.node) != nil) && a.mayMove(from.node.ino())
+	return (a.vacant(to) || commonPermissions(to.node, from.node) != nil) && a.mayMove(from.node.ino()) && a.sameGrants(to.node, from.node)
 }
 
 // born reports whether a link is that of a directory which no user has renamed or removed. mkdir
@@ -72,6 +72,7 @@ func (a *attempt) mergeDirectories(x, y *link) {
 		a.setPermissions(to.node, commonPermissions(to.node, from.node))
 	}
 	a.inheritAttributes(to.node, from.node)
+	a.bequeath(from.node, to.node)
 	a.defend(to)
 	if a.mustStay(from) {
 		a.displace(from)
@@ -107,7 +108,7 @@ func (a *attempt) setPermissions(n *node, to *repl.Permissions) {
 // setXattr gives an extended attribute the value of x, which belongs to another directory.
 func (a *attempt) setXattr(n *node, x repl.Xattr) {
 	old, known := n.xattr(x.Name)
-	if x.Removed == (old.Removed || !known) && bytes.Equal(x.Value, old.Value) {
+	if x.Removed == (old.Removed || !known) && (bytes.Equal(x.Value, old.Value) || x.Name == repl.VolumeXattr) {
 		return
 	}
 	if repl.Compare(x.Version, old.Version) < 0 {
@@ -182,6 +183,7 @@ func (a *attempt) followMerge(l *link) {
 		a.setPermissions(heir, p)
 	}
 	a.inheritAttributes(heir, n)
+	a.bequeath(n, heir)
 	a.into[n.ino()] = heir.ino()
 }
 

@@ -18,7 +18,7 @@
 // user wins over it.
 //
 // Two directories of one name merge: the survivor takes the entries and attributes of the other.
-// Snapshots, schedules and quotas are a site's settings. They belong to an inode, and the peer
-// cannot see them. A site therefore claims such a directory in each repair of its link, and both
-// sites let a claimed directory survive.
+// Snapshots and schedules are a site's settings, and so are quotas and grants unless the sites
+// share those. They belong to an inode, and the peer cannot see them. A site therefore claims such
+// a directory in each repair of its link, and both sites let a claimed directory survive.
 package merge

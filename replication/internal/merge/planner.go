@@ -23,12 +23,15 @@ type Options struct {
 	Clock uint64
 	// NewIno returns the number for a conflict copy, or 0 if it has none left.
 	NewIno func() cfs.Ino
+	// PeerGrants is fsm.Policies.GrantsOf for the peer. It may be nil.
+	PeerGrants func(dir cfs.Ino) map[string]cfs.GrantMode
 }
 
 // Planner is the local state with changes on top that are not committed yet.
 type Planner struct {
 	Options
-	local fsm.Replica
+	local    fsm.Replica
+	policies *fsm.Policies
 
 	nodes map[cfs.Ino]*node
 	// entries indexes the live links of the loaded nodes, by directory and name.
@@ -40,6 +43,7 @@ type Planner struct {
 	changedLinks []*link // in the order of their first change
 	changedNodes []*node
 	conflicts    []repl.Conflict
+	heirs        map[cfs.Ino]cfs.Ino // see bequeath
 	cost         int
 	dataBytes    uint64
 	copied       bool
@@ -110,6 +114,7 @@ func New(local fsm.Replica, o Options) *Planner {
 	return &Planner{
 		Options: o, local: local, nodes: map[cfs.Ino]*node{}, entries: map[cfs.Ino]map[string][]*link{},
 		copies: map[repl.Place][]*link{}, looked: map[repl.Place]bool{}, listed: map[cfs.Ino]listing{},
+		policies: local.Policies(), heirs: map[cfs.Ino]cfs.Ino{},
 	}
 }
 
@@ -298,11 +303,17 @@ func (n *node) xattr(name string) (repl.Xattr, bool) {
 			return x, true
 		}
 	}
+	x := n.storedXattr(name)
+	return x, x.Name != ""
+}
+
+// storedXattr returns the stored register of an extended attribute, or the zero value.
+func (n *node) storedXattr(name string) repl.Xattr {
 	at, ok := slices.BinarySearchFunc(n.stored.Xattrs, name, func(x repl.Xattr, name string) int { return cmp.Compare(x.Name, name) })
 	if !ok {
-		return repl.Xattr{}, false
+		return repl.Xattr{}
 	}
-	return n.stored.Xattrs[at], true
+	return n.stored.Xattrs[at]
 }
 
 // allXattrs returns the registers of a node's extended attributes, by name.

@@ -173,7 +173,7 @@ func byIdentity(x, y *link) int {
 }
 
 // repairCollision merges two directories of one name. Otherwise it leaves the name to a directory
-// with settings, or else to the later link.
+// with settings, or else with a grant, or else to the later link.
 func (a *attempt) repairCollision(l *link) {
 	if !l.Live() || len(a.at(l.Place)) < 2 {
 		return
@@ -194,6 +194,8 @@ func (a *attempt) repairCollision(l *link) {
 	case a.hasSettings(loser.node) || a.hasSettings(winner.node):
 		// A claim alone does not decide, because its site may be able to merge the two.
 		winner, loser = a.bySurvival(loser, winner)
+	case a.isGranted(loser.node) && !a.isGranted(winner.node):
+		winner, loser = loser, winner
 	}
 	a.defend(winner)
 	a.displace(loser)

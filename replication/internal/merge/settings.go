@@ -59,16 +59,20 @@ func (a *attempt) repairHiddenSnapshots(l *link) {
 	}
 }
 
-// losesQuota reports whether the plan dissolves a volume on which this site has a quota.
+// losesQuota reports whether the plan dissolves a volume on which this site has a quota or a grant
+// that the peer does not know.
 func (p *Planner) losesQuota(n *node) bool {
 	x, _ := n.xattr(repl.VolumeXattr)
+	if x.Removed && p.policies.Shared() {
+		return p.missedPolicy(n, x)
+	}
 	return x.Removed && p.local.Settings(n.ino()).Quota
 }
 
 // keepVolume undoes the removal of a volume.
 func (a *attempt) keepVolume(n *node) {
 	x, _ := n.xattr(repl.VolumeXattr)
-	x.Removed, x.Version = false, a.repaired(x.Version)
+	x.Removed, x.Version, x.Value = false, a.repaired(x.Version), n.storedXattr(x.Name).Value
 	n.xattrs, n.hint = append(n.xattrs, x), true
 	at := n.firstLink()
 	a.found = append(a.found, repl.Conflict{

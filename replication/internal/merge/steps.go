@@ -77,6 +77,7 @@ func (p *Planner) Steps() []Step {
 			s.place(l)
 		}
 	}
+	s.inheritQuotas()
 	for _, l := range p.changedLinks {
 		s.remove(l)
 	}
@@ -117,7 +118,7 @@ func (s *sequencer) settle(dir cfs.Ino) {
 // vacate frees the name that a link has now. If it cannot go yet, it is parked beside that name,
 // with its old version.
 func (s *sequencer) vacate(l *link) {
-	if !l.Live() && s.removable(l) {
+	if !l.Live() && s.removable(l) && s.heirs[l.node.ino()] == 0 {
 		s.emit(l, l.Link)
 		return
 	}

@@ -52,6 +52,8 @@ type Config struct {
 	Peer    Peer
 	IDs     IDMap       // nil keeps IDs as they are
 	Observe func(Event) // may be nil; must not block
+	// PeerGrants returns the modes with which the peer's grants list a directory. It may be nil.
+	PeerGrants func(dir cfs.Ino) map[string]cfs.GrantMode
 }
 
 // Event describes changes of the peer that one command has applied.

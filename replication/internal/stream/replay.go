@@ -85,7 +85,8 @@ func (a *Applier) newPlanner(r fsm.Replica) *merge.Planner {
 	a.sharing = r.Level() >= cfs.LevelSharing
 	return merge.New(r, merge.Options{
 		Site: c.Site, Names: c.Names, Copies: int(cmp.Or(c.ConflictCopies, repl.DefaultConflictCopies)),
-		Clock: max(r.Counters().Clock+1, uint64(max(a.Now().UnixNano(), 0))),
+		Clock:      max(r.Counters().Clock+1, uint64(max(a.Now().UnixNano(), 0))),
+		PeerGrants: a.PeerGrants,
 		NewIno: func() cfs.Ino {
 			if a.numbers.next == a.numbers.end {
 				return 0

@@ -1,0 +1,129 @@
+package policy
+
+import (
+	"slices"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+)
+
+// planner decides what becomes of this site's policies. It reads one state, and changes nothing.
+type planner struct {
+	local    fsm.Replica
+	policies *fsm.Policies
+	state    repl.PolicyState
+	peer     *peerTable
+}
+
+func newPlanner(local fsm.Replica, peer *peerTable) *planner {
+	ps := local.Policies()
+	return &planner{local, ps, ps.State(), peer}
+}
+
+// change is the plan for one key.
+type change struct {
+	was, now repl.Policy
+	conflict bool // the sites had different values, and neither was later
+
+	// The rest is for a grant. The stored one is removed if drop is set, and then next is stored
+	// unless it is nil.
+	stored, next *cfs.Grant
+	drop         bool
+	// waits is set if more follows when the stream or the conversion of a volume has advanced.
+	waits bool
+}
+
+// differs reports whether the sites have different values for a key. A volume that one of them
+// lacks is a matter for the stream.
+func (p *planner) differs(k repl.PolicyKey) bool {
+	mine, theirs := p.policies.Get(k), p.peer.get(k)
+	return (k.Dir == 0 || !mine.Removed && !theirs.Removed) && (!mine.SameValue(&theirs.Policy) || mine.Inherits != theirs.Inherits)
+}
+
+func (p *planner) quota(k repl.PolicyKey) change {
+	was, e := p.policies.Get(k), p.peer.get(k)
+	if was.Removed || e.Removed {
+		return change{was: was, now: was}
+	}
+	volume := repl.PolicyKey{Dir: k.Dir}
+	since := repl.Join(p.policies.Get(volume).Since, p.peer.get(volume).Since)
+	mine, theirs := voided(was, since), voided(e.Policy, since)
+	switch order(&mine, &theirs, p.state.Doubt != 0, e.read.Doubt != 0) {
+	case mineWins:
+		return change{was: was, now: mine}
+	case theirsWins:
+		return change{was: was, now: theirs}
+	}
+	return change{was: was, now: lowerQuota(&mine, &theirs, p.policies.Default(k)), conflict: !mine.SameValue(&theirs)}
+}
+
+// arrived reports whether this site has applied all that the peer had committed in a state.
+func (p *planner) arrived(read repl.PolicyState) bool {
+	in := p.local.Inbox()
+	return in.Stream == read.Stream && in.Sync == nil && in.Position >= read.Position && len(p.local.SetAside(0, 1)) == 0
+}
+
+func (p *planner) grant(k repl.PolicyKey) change {
+	mine, e := p.policies.Get(k), p.peer.get(k)
+	c, theirs := change{was: mine, now: mine, stored: p.policies.Grant(k.Grant)}, &e.Policy
+	// The interim value allows nothing that this site does not allow already.
+	x := intersection{roots: p.policies.Roots, prefer: func(g repl.GrantPath) bool {
+		return slices.ContainsFunc(mine.Paths, func(own repl.GrantPath) bool { return own.Root == g.Root && own.Path == g.Path })
+	}}
+	interim := mine
+	switch order(&mine, theirs, p.state.Doubt != 0, e.read.Doubt != 0) {
+	case mineWins:
+	case theirsWins:
+		c.now, interim = *theirs, x.of(&mine, theirs)
+		c.now.Since = interim.Since
+	case concurrent:
+		if c.conflict, x.twins = !mine.SameValue(theirs), true; !c.conflict {
+			both := joined(&mine, theirs)
+			c.now.Version, c.now.Since = both.Version, both.Since
+			break
+		}
+		interim = x.of(&mine, theirs)
+		x.prefer = func(g repl.GrantPath) bool { return p.local.Path(g.Root) == g.Path }
+		c.now = x.of(&mine, theirs)
+	}
+	// Which of two directories has a path is known only when both have arrived.
+	if c.waits = (!interim.SameValue(&c.now) || c.conflict && !c.now.Removed) && !p.arrived(e.read); c.waits {
+		c.now, c.conflict = interim, false
+		c.now.Version = mine.Version
+	}
+	// A removal cuts off the clients here too, even if the name is in use again.
+	c.drop = c.stored != nil && (c.now.Removed || c.now.Since != mine.Since)
+	if !c.now.Removed {
+		p.bind(&c)
+	}
+	return c
+}
+
+// bind sets change.next, unless the stored grant has the new value and the right volumes.
+func (p *planner) bind(c *change) {
+	next := &cfs.Grant{Name: c.now.Grant, Limit: c.now.Limit, Ancestors: c.now.Ancestors}
+	stale := c.stored == nil || c.drop || !c.was.SameValue(&c.now)
+	if !stale && (c.waits || !c.was.Same(&c.now)) { // An earlier attempt may have ended halfway.
+		stale = slices.ContainsFunc(c.stored.Volumes, func(v cfs.GrantVolume) bool { return v.Mode == cfs.GrantClosing })
+	}
+	for _, g := range c.now.Paths {
+		v := cfs.GrantVolume{Volume: cfs.NoVolume, Root: g.Root, Path: g.Path, Mode: g.Mode}
+		if c.stored != nil {
+			if at := slices.IndexFunc(c.stored.Volumes, func(o cfs.GrantVolume) bool { return o.Root == g.Root && o.Mode != cfs.GrantNone }); at >= 0 {
+				v.Volume = c.stored.Volumes[at].Volume
+			}
+		}
+		switch id, state := p.policies.Volume(g.Root); {
+		case state == 0 || id == v.Volume:
+		case state == cfs.VolumeReady:
+			v.Volume, stale = id, true
+		default:
+			c.waits = true
+		}
+		next.Volumes = append(next.Volumes, v)
+	}
+	if stale {
+		c.next = next
+	}
+}

@@ -1,0 +1,98 @@
+package policy
+
+import (
+	"slices"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+)
+
+// pageSize bounds the policies of one response. The largest grants then take 40 MB.
+const pageSize = 256
+
+// cursor is how far a reader has got in a site's policies. The zero cursor is at the start.
+type cursor struct {
+	// state is that of the changes that have been read. During a listing, it is the one at its start.
+	state repl.PolicyState
+	// from is where the listing continues, or empty after it.
+	from []byte
+}
+
+func (x *cursor) code(c *repl.Codec) {
+	x.state.Code(c)
+	c.Bytes(&x.from)
+}
+
+// Request asks for the next page of a site's policies.
+type Request struct {
+	Pairing uint64
+	Epoch   repl.PolicyEpoch // of the caller
+	after   cursor
+}
+
+// Code implements repl.Message.
+func (x *Request) Code(c *repl.Codec) {
+	repl.Uint(c, &x.Pairing)
+	repl.Uint(c, &x.Epoch)
+	x.after.code(c)
+}
+
+// page is the response to a Request.
+type page struct {
+	now  repl.PolicyState // when the page was read
+	next cursor
+	// restart is set on the first page of a listing, which replaces all earlier pages.
+	restart  bool
+	policies []repl.Policy
+}
+
+// Code implements repl.Message.
+func (x *page) Code(c *repl.Codec) {
+	x.now.Code(c)
+	x.next.code(c)
+	c.Flags(&x.restart)
+	repl.List(c, &x.policies, (*repl.Policy).Code)
+}
+
+func (x *page) last() bool { return len(x.next.from) == 0 && x.next.state.Changes >= x.now.Changes }
+
+func readPage(ps *fsm.Policies, after cursor) *page {
+	p := &page{now: ps.State(), next: after}
+	ok := p.now.Continues(after.state)
+	if ok && len(after.from) == 0 {
+		if p.policies, ok = ps.Changed(after.state.Changes, pageSize); ok {
+			p.next.state.Changes += uint64(len(p.policies))
+			return p
+		}
+	}
+	if p.restart = !ok; p.restart {
+		p.next = cursor{state: p.now}
+	}
+	var keys []repl.PolicyKey
+	keys, p.next.from = ps.Keys(p.next.from, pageSize)
+	for _, k := range keys {
+		p.policies = append(p.policies, ps.Get(k))
+	}
+	return p
+}
+
+// Serve returns the encoded response to a request.
+func Serve(local fsm.Replica, r *Request) []byte {
+	return repl.Encode(readPage(local.Policies(), r.after))
+}
+
+func decodePage(b []byte) (*page, error) {
+	const op = "read the other site's policies"
+	p := &page{}
+	if err := repl.Decode(b, p); err != nil {
+		return nil, cfs.E(op, cfs.KindOf(err), err)
+	}
+	if len(p.policies) > pageSize || slices.ContainsFunc(p.policies, func(x repl.Policy) bool { return !x.Valid() }) {
+		return nil, cfs.Errorf(op, cfs.BadRequest, "a field is out of range")
+	}
+	for i := range p.policies {
+		p.policies[i].Normalize()
+	}
+	return p, nil
+}
