@@ -13,7 +13,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
-	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
@@ -68,6 +67,7 @@ type Options struct {
 	Logger     *slog.Logger
 	// OnFull is told, once, that the disk has no room for what the store writes by itself; nil: nobody is. From
 	// then on all that the store does is cfs.NoSpace: it is to be closed, and opened again when there is room.
+	// A deleted or read-only directory has the same effect, with its own error.
 	OnFull func(error)
 	// OnDamage is called for each read that finds a table corrupt or unreadable. If it is set, the
 	// store also verifies its tables in the background.
@@ -111,7 +111,8 @@ func OpenPebble(dir string, opt Options) (Store, error) {
 	if err := hostfs.MkdirAll(dir, 0o700); err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
-	r := &room{full: make(chan struct{}), tell: func() { opt.OnFull(wrap("write state", dir, unix.ENOSPC)) }}
+	r := &room{full: make(chan struct{})}
+	r.tell = func() { opt.OnFull(wrap("write state", dir, r.cause())) }
 	cache := pebble.NewCache(opt.CacheBytes)
 	defer cache.Unref()
 	o := pebbleOptions(quiet{opt.Logger, dir})

@@ -1,7 +1,11 @@
 package kv
 
 import (
+	"errors"
 	"io"
+	"os"
+	"path/filepath"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sys/unix"
@@ -16,11 +20,39 @@ import (
 type room struct {
 	full chan struct{} // closed when there is none
 	tell func()
+	lost atomic.Pointer[error] // set if the directory is gone or read-only, which counts as no room
+}
+
+// cause returns why the store has stopped writing.
+func (r *room) cause() error {
+	if err := r.lost.Load(); err != nil {
+		return *err
+	}
+	return unix.ENOSPC
+}
+
+// lossFS reports a directory that can take no more tables as a full disk. Pebble would retry the
+// flush in a busy loop, and the store could never be closed.
+type lossFS struct {
+	vfs.FS
+	dir  string
+	room *room
+}
+
+// Create implements vfs.FS.
+func (fs lossFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	f, err := fs.FS.Create(name, category)
+	lost := errors.Is(err, os.ErrNotExist) || errors.Is(err, os.ErrPermission) || errors.Is(err, unix.EROFS) || errors.Is(err, unix.ESTALE)
+	if !lost || filepath.Dir(name) != fs.dir { // A checkpoint's failure is only its caller's.
+		return f, err
+	}
+	fs.room.lost.CompareAndSwap(nil, &err)
+	return nil, unix.ENOSPC
 }
 
 // fs is the disk as Pebble sees it.
 func (r *room) fs(dir string) vfs.FS {
-	return unlocked{vfs.OnDiskFull(fileSystemOf(dir), func() {
+	return unlocked{vfs.OnDiskFull(lossFS{fileSystemOf(dir), filepath.Clean(dir), r}, func() {
 		close(r.full)
 		r.tell()
 		select {}
@@ -44,7 +76,7 @@ func (unlocked) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil 
 func (r *room) try(fn func() error) error {
 	select {
 	case <-r.full:
-		return unix.ENOSPC
+		return r.cause()
 	default:
 	}
 	done := make(chan error, 1)
@@ -53,6 +85,6 @@ func (r *room) try(fn func() error) error {
 	case err := <-done:
 		return err
 	case <-r.full:
-		return unix.ENOSPC
+		return r.cause()
 	}
 }

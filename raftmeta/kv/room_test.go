@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"strings"
 	"testing"
 
@@ -60,4 +61,17 @@ func TestPebbleWithoutRoom(t *testing.T) {
 	equal(t, get(t, v, "a"), "1")
 	must(t, v.Close())
 	must(t, s.Close())
+}
+
+func TestPebbleStopsIfItsDirectoryIsDeleted(t *testing.T) {
+	dir, reported := t.TempDir(), make(chan error, 1)
+	s, err := OpenPebble(dir, Options{CacheBytes: 1 << 20, OnFull: func(err error) { reported <- err }})
+	must(t, err)
+	put(t, s, "a", "1")
+	must(t, os.RemoveAll(dir))
+	for _, err := range []error{s.Flush(), <-reported, s.Close()} {
+		if !errors.Is(err, os.ErrNotExist) || !strings.Contains(err.Error(), dir) {
+			t.Errorf("got %v, want an error that names the missing directory", err)
+		}
+	}
 }
