@@ -61,8 +61,8 @@ type Locator struct {
 	Gateway bool
 	// Replace is that of Enrolment.
 	Replace bool
-	// FormerServers is that of Enrolment.
-	FormerServers []string
+	// FormerServers is that of Enrolment, separated by commas.
+	FormerServers string
 }
 
 // Open returns the identity for the cluster to which servers belong. If clusterID is empty, Open
@@ -99,7 +99,7 @@ func (l Locator) Open(ctx context.Context, servers []string, clusterID string) (
 func (l Locator) ensure(ctx context.Context, store *pki.Store, servers []string) error {
 	err := Ensure(ctx, Enrolment{
 		Store: store, Servers: servers, Token: l.Token, Name: pki.ThisMachine(), Logger: l.Logger,
-		Replace: l.Replace, FormerServers: l.FormerServers,
+		Replace: l.Replace, FormerServers: strings.FieldsFunc(l.FormerServers, func(r rune) bool { return r == ',' }),
 	})
 	if err == nil && !l.Admin && store.Identity().Who.Grant != 0 && slices.ContainsFunc(servers, isSocket) {
 		return cfs.Errorf("", cfs.Denied, "the token is for a grant, which a unix socket does not enforce: give the servers as HOST:PORT")

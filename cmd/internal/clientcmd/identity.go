@@ -61,7 +61,7 @@ func (f *Identity) Open(ctx context.Context, servers []string, clusterID string,
 	}
 	locator := identity.Locator{Dir: f.Dir, Root: f.Root, Token: f.Token, Admin: f.Admin, Gateway: f.Gateway, Replace: f.Replace, Logger: log}
 	if f.Dir != "" { // A default directory belongs to one cluster.
-		locator.FormerServers = readServerList(filepath.Join(f.Dir, serversFile))
+		locator.FormerServers = readServers(f.Dir)
 	}
 	store, err := locator.Open(ctx, f.withKnownServers(servers, clusterID), clusterID)
 	switch {
