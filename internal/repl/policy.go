@@ -109,15 +109,15 @@ func (p *Policy) Valid() bool {
 // MaxGrantPaths bounds Policy.Paths.
 const MaxGrantPaths = cfs.MaxGrantVolumes
 
-// Unset reports whether the site has neither a value nor a version for the key.
+// Unset reports whether the site has neither a value nor a version for the key. Inherits does not
+// count, because a replicated volume is created with it.
 func (p *Policy) Unset() bool {
 	return p.Version == Vector{} && (p.Removed || p.Dir != 0 && p.Quota == cfs.Quota{} && !p.Scratch)
 }
 
-// SameValue reports whether two normalized policies have the same effect. It ignores Inherits,
-// which is fixed when a volume is created.
+// SameValue reports whether two normalized policies have the same effect.
 func (p *Policy) SameValue(o *Policy) bool {
-	return p.Removed == o.Removed && p.Quota == o.Quota && p.Scratch == o.Scratch && p.Limit == o.Limit &&
+	return p.Removed == o.Removed && p.Quota == o.Quota && p.Scratch == o.Scratch && p.Inherits == o.Inherits && p.Limit == o.Limit &&
 		slices.Equal(p.Paths, o.Paths) && slices.Equal(p.Ancestors, o.Ancestors)
 }
 

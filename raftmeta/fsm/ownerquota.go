@@ -153,6 +153,28 @@ func (ot ownerTable) setQuota(op *cfs.Op) cfs.Kind {
 	return cfs.KindOK
 }
 
+// recount starts the count of a volume again, if it has one. OpReap first clears the usage.
+func (ot ownerTable) recount(v cfs.VolumeID) {
+	if ot.countedBelow(v) != 0 {
+		ot.count(v, nil, uint64(cfs.RootIno))
+	}
+}
+
+// clearUsage clears a batch of the usage of a volume, and reports whether there was any.
+func (ot ownerTable) clearUsage(v cfs.VolumeID) bool {
+	var used []cfs.OwnerQuota
+	txn.Each(&ot.View, schema.OwnerKey(v, 0), schema.CountedKey(v+1), schema.DecodeOwner, func(_ []byte, o cfs.OwnerQuota) bool {
+		if o.Inodes != 0 {
+			used = append(used, cfs.OwnerQuota{Kind: o.Kind, ID: o.ID, Quota: o.Quota})
+		}
+		return len(used) < ownerBatch
+	})
+	for _, o := range used {
+		ot.store(v, o)
+	}
+	return len(used) > 0
+}
+
 // countFrom counts the next batch of inodes.
 func (ot ownerTable) countFrom(v cfs.VolumeID, from cfs.Ino) {
 	var found []*schema.Inode
@@ -206,7 +228,9 @@ func (ot ownerTable) reap() {
 	}
 	v := cfs.VolumeID(schema.Uint64(queue[0][1:]))
 	if next := ot.countedBelow(v); next != 0 {
-		ot.countFrom(v, cfs.Ino(next))
+		if cfs.Ino(next) != cfs.RootIno || !ot.clearUsage(v) {
+			ot.countFrom(v, cfs.Ino(next))
+		}
 		return
 	}
 	keys, all := ot.FirstKeys(schema.CountedKey(v), schema.CountedKey(v+1), ownerBatch)

@@ -7,6 +7,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 // keptPolicyChanges is how many changes a reader can lag before it must list all policies again.
@@ -142,7 +143,7 @@ func (pw policyWriter) update(op *cfs.Op) cfs.Kind {
 	ps := pw.reader()
 	for i := range u.Now {
 		now := &u.Now[i]
-		if !now.Valid() || now.Dir != 0 && (now.Dir != op.Ino || now.Removed) || now.Scratch && now.Dir == cfs.RootIno {
+		if !now.Valid() || now.Dir != 0 && (now.Dir != op.Ino || now.Removed) || (now.Scratch || now.Inherits) && now.Dir == cfs.RootIno {
 			return cfs.Invalid
 		}
 		was := ps.Get(now.PolicyKey)
@@ -168,6 +169,7 @@ func (pw policyWriter) setLimits(p *repl.Policy) {
 		pw.owners.setQuota(&cfs.Op{Ino: p.Dir, Flags: uint32(p.Kind), Index: uint64(p.ID), Quota: p.Quota})
 		return
 	}
+	pw.setInherits(n.Volume, p.Inherits)
 	v := pw.volume(n.Volume)
 	if p.Scratch != n.Scratch {
 		pw.setScratch(n, &v, p.Scratch)
@@ -175,6 +177,42 @@ func (pw policyWriter) setLimits(p *repl.Policy) {
 	pw.setQuota(&v, p.Quota)
 	pw.putVolume(&v)
 	pw.ChangeMap()
+}
+
+// setInherits changes whether the user and group quotas above a volume count its files, and those
+// of the volumes that inherit from it.
+func (pw policyWriter) setInherits(id cfs.VolumeID, inherits bool) {
+	v := pw.volume(id)
+	if len(v.ChargedTo) > 0 == inherits {
+		return
+	}
+	var above, affected []cfs.VolumeID
+	if inherits {
+		parent := pw.volume(v.Parent)
+		above, parent.HasHeirs = pw.accounts(parent.ID), true
+		pw.putVolume(&parent)
+	}
+	var changed []schema.Volume
+	txn.List(&pw.View, schema.PrefixVolume, schema.DecodeVolume, func(heir schema.Volume) {
+		kept := slices.Index(heir.ChargedTo, id) + 1
+		if kept == 0 && heir.ID != id {
+			return
+		}
+		affected, heir.ChargedTo = slices.Concat(affected, heir.ChargedTo[kept:]), heir.ChargedTo[:kept]
+		for _, account := range above {
+			// A merge of two sites can nest volumes the other way around.
+			if account != heir.ID && !slices.Contains(heir.ChargedTo, account) {
+				heir.ChargedTo = append(heir.ChargedTo, account)
+			}
+		}
+		changed = append(changed, heir)
+	})
+	for i := range changed {
+		pw.putVolume(&changed[i])
+	}
+	for _, account := range slices.Concat(affected, above) {
+		pw.owners.recount(account)
+	}
 }
 
 // inherit lowers the quotas of a volume to those of one that is being merged into it.

@@ -38,7 +38,7 @@ type change struct {
 // lacks is a matter for the stream.
 func (p *planner) differs(k repl.PolicyKey) bool {
 	mine, theirs := p.policies.Get(k), p.peer.get(k)
-	return (k.Dir == 0 || !mine.Removed && !theirs.Removed) && (!mine.SameValue(&theirs.Policy) || mine.Inherits != theirs.Inherits)
+	return (k.Dir == 0 || !mine.Removed && !theirs.Removed) && !mine.SameValue(&theirs.Policy)
 }
 
 func (p *planner) quota(k repl.PolicyKey) change {
@@ -49,6 +49,10 @@ func (p *planner) quota(k repl.PolicyKey) change {
 	volume := repl.PolicyKey{Dir: k.Dir}
 	since := repl.Join(p.policies.Get(volume).Since, p.peer.get(volume).Since)
 	mine, theirs := voided(was, since), voided(e.Policy, since)
+	if repl.Join(mine.Version, theirs.Version) == (repl.Vector{}) {
+		mine.Inherits = mine.Inherits || theirs.Inherits
+		theirs.Inherits = mine.Inherits
+	}
 	switch order(&mine, &theirs, p.state.Doubt != 0, e.read.Doubt != 0) {
 	case mineWins:
 		return change{was: was, now: mine}

@@ -59,6 +59,7 @@ func voided(p repl.Policy, since repl.Vector) repl.Policy {
 func lowerQuota(a, b *repl.Policy, fallback cfs.Quota) repl.Policy {
 	p := joined(a, b)
 	p.Quota, p.Scratch = repl.LowerQuota(a.Quota, b.Quota, fallback), a.Scratch || b.Scratch
+	p.Inherits = a.Inherits || b.Inherits
 	return p
 }
 

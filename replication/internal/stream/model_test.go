@@ -58,6 +58,7 @@ func TestRemovedAttributeOfRevivedInode(t *testing.T) {
 //  6. a removed file returns only if the other site wrote or renamed it concurrently
 //  7. no change of the peer removes a schedule or a quota, or hides snapshots
 //  8. if one site writes, the other has a tree that the writer had, or a fallback snapshot of one
+//  9. shared policies end equal, and as the writer has left them if nothing was concurrent
 func TestModel(t *testing.T) {
 	testkit.Long(t)
 	if *flagSeed >= 0 {
@@ -119,6 +120,7 @@ type world struct {
 	writer   int
 	moves    bool // mostly directories are moved
 	settings bool // the sites set schedules and quotas, and use the name .snapshots
+	shared   bool // the sites share policies, and change them
 	left     int  // user operations
 	pace     int
 	calm     bool    // nothing is disturbed any more
@@ -177,6 +179,9 @@ func newWorld(t testing.TB, seed int) *world {
 	for _, s := range w.sites {
 		s.source.scanPage = 1 + w.rng.IntN(3)*4
 		s.configure(func(c *repl.Config) { c.ConflictCopies = 1000 })
+	}
+	if w.shared = seed%3 == 0; w.shared {
+		sharePolicies(w.sites[0], w.sites[1])
 	}
 	return w
 }
@@ -284,7 +289,9 @@ func (w *world) userStep() {
 	for _, s := range w.sites {
 		s.tick(elapsed)
 	}
-	w.change(w.sites[w.writer])
+	if w.change(w.sites[w.writer]); w.shared && w.rng.IntN(4) == 0 {
+		w.administer(w.sites[w.writer])
+	}
 }
 
 func (w *world) run() {
@@ -301,7 +308,7 @@ func (w *world) run() {
 		}
 		w.background(w.sites[w.rng.IntN(2)])
 	}
-	written := w.sites[w.writer].dump(nil)
+	written, policies := w.sites[w.writer].dump(nil), w.sites[w.writer].policies(nil)
 	w.drain()
 	w.endSnapshots()
 	w.calm = true
@@ -311,6 +318,11 @@ func (w *world) run() {
 			if conflicts := s.replica().Conflicts(nil, 1); len(conflicts) > 0 || w.sites[w.writer].dump(nil) != written {
 				w.t.Fatalf("nothing was concurrent, but the writer's tree has changed, or there is a conflict: %+v", conflicts)
 			}
+		}
+	}
+	if w.shared {
+		if wantEqualPolicies(w.sites[0], w.sites[1]); w.writers != bothSites && w.sites[w.writer].policies(nil) != policies {
+			w.t.Fatalf("nothing was concurrent, but the policies %q have become %q", policies, w.sites[w.writer].policies(nil))
 		}
 	}
 	w.wantWrites()
@@ -343,7 +355,11 @@ func (w *world) background(s *testSite) {
 		if reply := s.apply(nil, cfs.Op{Kind: cfs.OpCreateSnapshot, Ino: dir, Name: name}); reply.Kind == cfs.KindOK {
 			w.say("site %d takes a snapshot of %x", s.number, dir)
 			w.configured[s.number] = append(w.configured[s.number], dir)
-			w.snapshots = append(w.snapshots, modelSnapshot{s, dir, name, reply.Results[0].Attr.Ino, s.files(dir)})
+			snap := modelSnapshot{s, dir, name, reply.Results[0].Attr.Ino, s.files(dir)}
+			if w.shared { // It leaves out scratch volumes.
+				snap.files = s.files(snap.root)
+			}
+			w.snapshots = append(w.snapshots, snap)
 		}
 	}
 }
@@ -391,7 +407,9 @@ func (w *world) endSnapshots() {
 		for _, held := range w.held[i] {
 			s.do(cfs.Op{Kind: cfs.OpRelease, Ino: held})
 		}
-		s.tick(retryEvery)
+		if s.tick(retryEvery); w.shared {
+			s.reap() // A grant waits for its volumes.
+		}
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/kv"
+	"github.com/claudefs/claudefs/replication/internal/policy"
 )
 
 const testPairing = 77
@@ -38,7 +39,8 @@ type testSite struct {
 	afterServe    func(req *request, response []byte) ([]byte, error)
 
 	source  *Source
-	applier *Applier // nil until the next step
+	applier *Applier       // nil until the next step
+	merger  *policy.Merger // nil unless the sites share policies
 	events  []Event
 
 	putting sync.Mutex // around beforePut and its put
@@ -107,7 +109,7 @@ func newPair(t testing.TB) (a, b *testSite) {
 
 func (s *testSite) config(pairing uint64) Config {
 	return Config{
-		Pairing: pairing, State: s, Cluster: s, Peer: s.peer, IDs: s.ids, Now: s.clock,
+		Pairing: pairing, State: s, Cluster: s, Peer: s.peer, IDs: s.ids, Now: s.clock, PeerGrants: s.peerGrants,
 		Observe: func(e Event) { s.events = append(s.events, e) },
 	}
 }
@@ -285,12 +287,12 @@ func (s *testSite) put(sess *testSession, p []byte) *client.Stripes {
 
 func (s *testSite) Call(ctx context.Context, _ bool, b []byte) ([]byte, error) {
 	response, err := s.source.Serve(ctx, b)
+	var req request
+	if err == nil && repl.Decode(b, &req) == nil && req.verb == verbDescribe {
+		s.peer.mergePolicies()
+	}
 	if err != nil || s.afterServe == nil {
 		return response, err
-	}
-	var req request
-	if err := repl.Decode(b, &req); err != nil {
-		return nil, err
 	}
 	return s.afterServe(&req, response)
 }
@@ -308,6 +310,8 @@ func (s *testSite) kill() {
 func (s *testSite) step(limit int) (worked bool, err error) {
 	ctx, a := context.Background(), s.applier
 	switch {
+	case s.mergePolicies():
+		return true, nil
 	case a == nil:
 		a = NewApplier(s.config(s.source.Pairing))
 		a.pause = func(_ context.Context, d time.Duration) error {

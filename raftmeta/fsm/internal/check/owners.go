@@ -33,7 +33,7 @@ func (c *checker) countOwnersIn(account cfs.VolumeID, n *schema.Inode) {
 
 // owners compares the usage of users and groups with what was counted.
 func (c *checker) owners() {
-	counting, queued := map[uint64]bool{}, map[uint64]bool{}
+	counting, queued := map[uint64]cfs.Ino{}, map[uint64]bool{}
 	c.sized(schema.PrefixOwnerQueue, 9, func(k, _ []byte) { queued[schema.Uint64(k[1:])] = true })
 	c.each(schema.PrefixOwner, func(k, v []byte) {
 		if !schema.Valid(k, v) {
@@ -44,8 +44,9 @@ func (c *checker) owners() {
 		delete(c.ownerCounts, string(k))
 		switch o, isOwner := schema.DecodeOwner(v); {
 		case !isOwner:
-			counting[volume] = true
-		case !counting[volume] && queued[volume]: // It awaits deletion.
+			next, _ := schema.DecodeID(v)
+			counting[volume] = cfs.Ino(next)
+		case counting[volume] <= cfs.RootIno && queued[volume]: // It awaits deletion or another count.
 		case o.Bytes != want.bytes || o.Inodes != want.inodes:
 			c.fault("%v %d in volume %d records %d bytes and %d inodes, counted %d and %d", o.Kind, o.ID, volume, o.Bytes, o.Inodes, want.bytes, want.inodes)
 		}
