@@ -58,7 +58,8 @@ const (
 	// LevelPolicies adds scratch volumes, grants that keep the permissions and user quotas above them,
 	// and one rule for quotas. It keeps the origins of a row that is relocated alone.
 	LevelPolicies
-	// LevelSharedPolicies adds the versions with which quotas and grants replicate.
+	// LevelSharedPolicies adds the versions with which quotas and grants replicate, and revocations
+	// that outlast tokens.
 	LevelSharedPolicies
 
 	// MaxLevel is the highest level that this build supports.

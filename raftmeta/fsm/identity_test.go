@@ -235,6 +235,22 @@ func TestRevoke(t *testing.T) {
 	checkSound(t, h)
 }
 
+func TestRevocationOutlastsTokens(t *testing.T) {
+	h := newHarness(t)
+	const ends = 3 * int64(config.RevokedFor)
+	key := func(digit string) string { return strings.Repeat(digit, cfs.KeyDigits) }
+	h.lead(1, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelSharedPolicies})
+	h.lead(1, cfs.Op{Kind: cfs.OpSetCA, CA: cfs.CA{Cert: []byte("cert"), Key: []byte("key")}})
+	h.lead(1, cfs.Op{Kind: cfs.OpAddToken, Token: token("fleet", 1, ends)})
+	h.lead(1, cfs.Op{Kind: cfs.OpRevoke, Name: key("0")})
+	for i, now := range []int64{ends, ends + 1} {
+		h.lead(now, cfs.Op{Kind: cfs.OpRevoke, Name: key(fmt.Sprint(i + 1))})
+		if m, err := ReadMap(h.kv); err != nil || slices.Contains(m.Revoked, key("0")) != (now == ends) {
+			t.Errorf("%d ns after the token's end, %q are revoked: %v", now-ends, m.Revoked, err)
+		}
+	}
+}
+
 // checkSound has Check find nothing.
 func checkSound(t *testing.T, h *harness) {
 	t.Helper()

@@ -32,15 +32,29 @@ func (ed Editor) revoke(id string) cfs.Kind {
 	case ed.Level() < cfs.LevelMaintenance:
 		return cfs.Overloaded
 	case holder == nil || holder.Node == 0:
-		ed.revokeUnlisted(id)
+		ed.revokeUnlisted(id, holder)
 		return cfs.KindOK
 	}
 	for _, key := range old {
 		ed.Delete(key)
 	}
-	ed.Put(schema.RevokedKey(id), schema.EncodeRevoked(ed.Now))
+	ed.Put(schema.RevokedKey(id), schema.EncodeRevoked(ed.revokedFrom(holder)))
 	ed.ChangeMap()
 	return cfs.KindOK
+}
+
+// revokedFrom returns the time from which a revocation lasts RevokedFor. It must also outlast each
+// token with which the machine could have its key certified again. holder is nil if it is unknown.
+func (ed Editor) revokedFrom(holder *cfs.Enrolled) int64 {
+	from := ed.Now
+	if ed.Level() >= cfs.LevelSharedPolicies {
+		ed.tokens(func(_ []byte, k *cfs.Token) {
+			if holder == nil || k.Role == holder.Role && k.Grant == holder.Grant {
+				from = max(from, k.ExpiresNS-int64(RevokedFor))
+			}
+		})
+	}
+	return from
 }
 
 // revoked calls each for the revoked keys by ID.
@@ -54,7 +68,7 @@ func (r Reader) revoked(each func(key []byte, atNS int64)) {
 
 // revokeUnlisted records a revocation outside the map. Key IDs are hashes, so the rows that follow
 // it are a random sample.
-func (ed Editor) revokeUnlisted(id string) {
+func (ed Editor) revokeUnlisted(id string, holder *cfs.Enrolled) {
 	keys, _ := ed.FirstKeys(schema.UnlistedKey(id), schema.After(schema.UnlistedKey("")), unlistedSweep)
 	for _, key := range keys {
 		if atNS, _ := txn.Load(ed.View, key, schema.DecodeRevoked); atNS+int64(RevokedFor) < ed.Now {
@@ -62,7 +76,7 @@ func (ed Editor) revokeUnlisted(id string) {
 			ed.AddCounter(schema.Unlisted, ^uint64(0))
 		}
 	}
-	ed.Put(schema.UnlistedKey(id), schema.EncodeRevoked(ed.Now))
+	ed.Put(schema.UnlistedKey(id), schema.EncodeRevoked(ed.revokedFrom(holder)))
 	ed.AddCounter(schema.Unlisted, 1)
 	ed.changeAccess()
 }
