@@ -132,9 +132,6 @@ func checkFailover(t *testing.T, sites *harness.TwoSites) {
 	}
 
 	sites.ReplicationCommand(sites.B, "promote")
-	if !strings.Contains(harness.Admin(t, sites.B, "grant", "list"), "next") {
-		harness.Admin(t, sites.B, "grant", "create", "next", "--rw", "/")
-	}
 	helm(t, "-f", writeYAML(t, `
 servers: [%s]
 controllerToken: %s
