@@ -167,7 +167,7 @@ func testReplication(t *testing.T) {
 	idMap := "--id-map=" + textFile(t, "sites east west\nuid 1000 2000\ngid 100-199 5100-5199\n")
 	for _, step := range []func(east, west *site){
 		func(east, west *site) { pairSites(east, west, idMap) },
-		promoteAndDemote, pauseAndConflict, traceChanges, limitBandwidth, overflowWithConflicts, clockAlarm,
+		promoteAndDemote, pauseAndConflict, traceChanges, limitBandwidth, overflowWithConflicts, switchPolicies, clockAlarm,
 	} {
 		step(east, west)
 	}
@@ -399,6 +399,18 @@ func overflowWithConflicts(east, west *site) {
 	}
 }
 
+func switchPolicies(east, west *site) {
+	east.admin(0, "shared", "replication status")
+	east.admin(0, "separate", "replication set --policies separate")
+	east.admin(0, "", "volume create /team --quota-bytes 4MiB")
+	east.drain()
+	west.admin(0, "quota of /team: none at west; 4.0 MiB at east", "replication status")
+	west.admin(0, "set --policies shared", "replication status")
+	west.admin(0, "shared", "replication set --policies shared")
+	west.drain()
+	west.admin(0, "4.0 MiB", "volume list")
+}
+
 func clockAlarm(east, west *site) {
 	west.clockNS.Store(int64(time.Hour))
 	west.write("/future", "x")
@@ -425,7 +437,7 @@ func clockAlarm(east, west *site) {
 
 func TestPolicyStatusText(t *testing.T) {
 	const (
-		quota = "quota of /team: 4.0 MiB at east, none at west"
+		quota = "quota of /team: 4.0 MiB at east; none at west"
 		hint  = `"cfs admin replication set --policies shared" merges them; the narrower access wins`
 	)
 	for _, tc := range []struct {
