@@ -14,6 +14,11 @@ const conduitSecret = "the secret of a conduit in a test"
 // be empty. Pair restarts all servers, to give them their site names and the conduit's address. It
 // returns the conduit's host, which stops with the first cluster.
 func Pair(ctx context.Context, first, second *Cluster) (*Host, error) {
+	return PairWithIDMap(ctx, first, second, nil)
+}
+
+// PairWithIDMap is Pair with the content of an ID map file, or nil.
+func PairWithIDMap(ctx context.Context, first, second *Cluster, idMap []byte) (*Host, error) {
 	h, err := first.newHost()
 	if err != nil {
 		return nil, err
@@ -31,23 +36,47 @@ func Pair(ctx context.Context, first, second *Cluster) (*Host, error) {
 		return nil, err
 	}
 	first.atClose(func() error { relay.Close(); return nil })
-	pairing := &admin.Pairing{}
-	for _, c := range []*Cluster{first, second} {
-		for _, s := range c.Servers {
-			s.Config.SiteName, s.Config.ReplicationTarget = c.Options.Name, addr
-			s.Start()
-		}
-		if _, err := c.Await(ctx, func(s *admin.Status) bool { return s.Health.State == admin.Healthy }); err != nil {
-			return nil, err
-		}
-		token, err := conduit.Token(conduitSecret, c.Options.Name)
-		if err != nil {
-			return nil, err
-		}
-		if pairing, err = c.Admin.Pair(ctx, admin.PairOptions{ConduitToken: token, Token: pairing.Token}); err != nil {
-			return nil, err
-		}
+	if err := first.restartAsSite(ctx, addr); err != nil {
+		return nil, err
 	}
-	_, err = second.Admin.WaitForReplication(ctx, timeout, func(admin.Progress) {})
-	return h, err
+	return h, second.joinSite(ctx, first, admin.PairOptions{IDMap: idMap})
+}
+
+// ReplacePeer pairs a site with an empty cluster that has the name of its lost peer, and waits for
+// the sync. The new site is read-only.
+func ReplacePeer(ctx context.Context, survivor, rebuilt *Cluster, idMap []byte) error {
+	return rebuilt.joinSite(ctx, survivor, admin.PairOptions{IDMap: idMap, Replace: true})
+}
+
+// restartAsSite gives the servers their site name and the conduit's address.
+func (c *Cluster) restartAsSite(ctx context.Context, conduitAddr string) error {
+	for _, s := range c.Servers {
+		s.Config.SiteName, s.Config.ReplicationTarget = c.Options.Name, conduitAddr
+		s.Start()
+	}
+	_, err := c.Await(ctx, func(s *admin.Status) bool { return s.Health.State == admin.Healthy })
+	return err
+}
+
+// joinSite makes a pairing token at the peer, joins it, and waits for the initial sync.
+func (c *Cluster) joinSite(ctx context.Context, peer *Cluster, invitation admin.PairOptions) error {
+	pairing, err := peer.pair(ctx, invitation)
+	if err != nil {
+		return err
+	}
+	if err := c.restartAsSite(ctx, peer.Servers[0].Config.ReplicationTarget); err != nil {
+		return err
+	}
+	if _, err := c.pair(ctx, admin.PairOptions{Token: pairing.Token, IDMap: invitation.IDMap, ReadOnly: invitation.Replace}); err != nil {
+		return err
+	}
+	_, err = c.Admin.WaitForReplication(ctx, timeout, func(admin.Progress) {})
+	return err
+}
+
+func (c *Cluster) pair(ctx context.Context, opt admin.PairOptions) (_ *admin.Pairing, err error) {
+	if opt.ConduitToken, err = conduit.Token(conduitSecret, c.Options.Name); err != nil {
+		return nil, err
+	}
+	return c.Admin.Pair(ctx, opt)
 }
