@@ -90,10 +90,12 @@ func (r *run) drain() {
 	if r.conduit == nil {
 		return
 	}
+	start := r.policyModel.now()
 	for _, s := range r.sites {
 		_, err := s.Admin.WaitForReplication(within(2*settleTimeout), settleTimeout, func(admin.Progress) {})
 		r.must(err)
 	}
+	r.policyModel.drained(start)
 }
 
 // checkSessions checks that no client lost its session or its leases without being cut off, and
@@ -112,7 +114,8 @@ func (s *site) checkSessions() {
 	}
 }
 
-// checkTrees checks that mounts with warm caches, at both sites, see the same as a new one.
+// checkTrees checks that mounts with warm caches, at both sites, see the same as a new one, and
+// that the sites agree on their policies.
 func (r *run) checkTrees() {
 	fresh := r.sites[0].newMount()
 	want, err := fresh.readTree(within(settleTimeout), "/")
@@ -125,6 +128,7 @@ func (r *run) checkTrees() {
 			r.violated("%s and %s see different trees:%s", fresh.name, m.name, diff)
 		}
 	}
+	r.checkPolicies()
 }
 
 // survivesNode reports whether the status promises service after the loss of any server.

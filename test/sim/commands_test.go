@@ -21,6 +21,7 @@ var commands = map[string]func(*site, context.Context, *rand.Rand) error{
 	"replace device":    (*site).replaceDevice,
 	"change voters":     (*site).changeVoters,
 	"pause replication": (*site).pauseReplication,
+	"switch policies":   (*site).switchPolicies,
 	"maintenance": func(s *site, ctx context.Context, rng *rand.Rand) error {
 		_, err := s.Admin.SetMaintenance(ctx, s.anyServer(rng).Config.NodeID, pick(rng, 0, 8*time.Second), admin.Options{Force: rng.IntN(4) == 0})
 		return err

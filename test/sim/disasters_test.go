@@ -68,8 +68,10 @@ func (s *site) wantReadOnly() {
 	}
 }
 
-// churn makes random changes below a directory, and commits them.
+// churn makes random changes below a directory, and commits them. It also changes policies, if the
+// plan has that workload.
 func (s *site) churn(dir cfs.Ino) {
+	s.policyLoad.churn(s)
 	for range 5 {
 		s.steady[0].scrambleSome(within(callTimeout), dir, s.rng)
 	}
@@ -233,6 +235,7 @@ func (s *site) loseSite(rebuild func() error) {
 	for _, m := range s.mounts {
 		m.crash(m.machine.CutPower)
 	}
+	s.policyModel.rollingBack(s)
 	s.must(rebuild())
 	s.mounts, s.steady, s.rolledBack = nil, nil, true
 	s.mountAll()

@@ -222,7 +222,12 @@ func (t target) splitSites() func() {
 	if t.conduit == nil {
 		return nil
 	}
-	return t.world.Partition([]*simhost.Machine{t.conduit}, machines(t.Servers...))
+	heal := t.world.Partition([]*simhost.Machine{t.conduit}, machines(t.Servers...))
+	ending := t.policyModel.split()
+	return func() {
+		ending()
+		heal()
+	}
 }
 
 // crashClient replaces the fragile mount with a spare one, because a new one could not connect

@@ -67,6 +67,21 @@ type plan struct {
 	ShortJournal  bool     `json:",omitempty"` // a small backlog needs a sync
 	SmallPeer     bool     `json:",omitempty"` // the second site has small devices
 	Bandwidth     uint64   `json:",omitempty"` // bytes per second between the sites
+
+	SeparatePolicies bool   `json:",omitempty"` // at the start, as after an upgrade
+	IDMap            string `json:",omitempty"` // for scenarios; checkTrees cannot translate IDs
+}
+
+func (p *plan) idMap() []byte {
+	if p.IDMap == "" {
+		return nil
+	}
+	return []byte(p.IDMap)
+}
+
+// startsShared reports whether the plan starts with two sites that share their policies.
+func (p *plan) startsShared() bool {
+	return len(p.Sites) == 2 && !p.SeparatePolicies && (p.Level == 0 || p.Level >= cfs.LevelSharedPolicies)
 }
 
 func pick[T any](rng *rand.Rand, from ...T) T { return from[rng.IntN(len(from))] }
@@ -119,6 +134,7 @@ func randomPlan(seed uint64) plan {
 		p.leaveOut("ranges")
 	}
 	p.leaveOut(pick(rng, "nfs", "s3"))
+	p.pickPolicies(rng)
 	if !p.TLS {
 		p.leaveOut("tenants")
 	}
@@ -130,6 +146,17 @@ func randomPlan(seed uint64) plan {
 	}
 	p.pickOutage(rng)
 	return p
+}
+
+// pickPolicies gives the workload "policies" what it needs, and separates some other pairs.
+func (p *plan) pickPolicies(rng *rand.Rand) {
+	if !p.startsShared() {
+		p.PairWorkloads = slices.DeleteFunc(p.PairWorkloads, func(name string) bool { return name == "policies" })
+	} else if p.has("policies") {
+		p.TLS = true
+	} else {
+		p.SeparatePolicies = rng.IntN(3) == 0
+	}
 }
 
 // pickOutage prefers short cuts, because an idle cluster costs CPU time too.
@@ -195,6 +222,8 @@ func (p *plan) override(fields string) error {
 		return errors.New("want times in nanoseconds: none negative, and a Duration of a second or more")
 	case p.Level != 0 && !p.canUpgrade():
 		return errors.New("a Level other than 0 needs two servers at each site")
+	case len(p.Sites) == 2 && p.has("policies") && !(p.TLS && p.startsShared()):
+		return errors.New(`the workload "policies" needs TLS and shared policies`)
 	case p.has(""):
 		return errors.New("a list has an empty name")
 	}

@@ -56,6 +56,7 @@ var pairWorkloads = map[string]workload{
 	"checkpoints": startCheckpoints,
 	"markers":     startMarkers,
 	"clones":      startClones,
+	"policies":    startPolicies,
 }
 
 // run is the execution of a plan.
@@ -72,6 +73,9 @@ type run struct {
 	reached coverage
 	allowed allowanceCounts
 	trace   uint32
+
+	policyModel policyModel
+	policyLoad  *policyLoad // nil without the workload "policies"
 }
 
 // simulate starts the sites of a plan, and calls body.
@@ -98,7 +102,7 @@ func (r *run) start() {
 		r.sites = append(r.sites, newSite(r, string(rune('a'+i)), l))
 	}
 	if len(r.sites) == 2 {
-		host, err := testcluster.Pair(within(settleTimeout), r.sites[0].Cluster, r.sites[1].Cluster)
+		host, err := testcluster.PairWithIDMap(within(settleTimeout), r.sites[0].Cluster, r.sites[1].Cluster, r.idMap())
 		r.must(err)
 		r.conduit = host.Machine
 		// The appends workload looks for every record, so no conflict copy may be dropped.
@@ -108,6 +112,9 @@ func (r *run) start() {
 		}
 		for _, s := range r.sites {
 			r.ok(s.Admin.SetReplication(within(callTimeout), settings))
+		}
+		if r.SeparatePolicies {
+			r.must(r.sites[0].sharePolicies(within(callTimeout), false))
 		}
 	}
 	for _, s := range r.sites {
@@ -141,7 +148,7 @@ func (r *run) execute() {
 	if r.Disaster != "" && !r.t.Failed() {
 		s := pick(r.rng, r.sites...)
 		r.world.Log.Info("DISASTER "+r.Disaster, "at", s.name)
-		disasters[r.Disaster](s)
+		r.policyLoad.during(func() { disasters[r.Disaster](s) })
 		r.settle()
 		r.checkTrees()
 		s.checkConsistency()

@@ -13,6 +13,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -29,7 +30,13 @@ type tenant struct {
 func (s *site) grant(g admin.Grant) string {
 	s.t.Helper()
 	s.succeeds(s.Admin.CreateGrant(within(callTimeout), g))
-	token, err := s.Admin.CreateTokenWith(within(callTimeout), cfs.RoleClient, time.Hour, admin.TokenOptions{Grant: g.Name, Uses: 10})
+	return s.tokenFor(g.Name)
+}
+
+// tokenFor returns a token for ten clients of a grant.
+func (s *site) tokenFor(grant string) string {
+	s.t.Helper()
+	token, err := s.Admin.CreateTokenWith(within(callTimeout), cfs.RoleClient, time.Hour, admin.TokenOptions{Grant: grant, Uses: 10})
 	s.must(err)
 	return token.Token
 }
@@ -120,8 +127,11 @@ func startTenants(ctx context.Context, r *run) func(*mount) {
 	w := newTeams(r.sites[0])
 	r.drain()
 	var all []tenant
-	for _, s := range r.sites {
-		all = append(all, s.newTenant(s.grant(teamGrant())))
+	for i, s := range r.sites {
+		if i == 0 || !r.startsShared() {
+			s.succeeds(s.Admin.CreateGrant(within(callTimeout), teamGrant()))
+		}
+		all = append(all, s.newTenant(s.tokenFor("team")))
 		r.drain()
 	}
 	w.anyMount = func(rng *rand.Rand) *mount { return pick(rng, all[0].mount, all[0].mount, w.site.anyMount(rng)) }
@@ -159,8 +169,16 @@ func (s *site) setOwnerQuota(ctx context.Context, rng *rand.Rand) error {
 	return s.Admin.SetOwnerQuota(ctx, dir, o, admin.Options{})
 }
 
-func TestTenantsWithSnapshotsAndSecondSite(t *testing.T) {
+func TestTenantsWithSnapshotsAndSecondSite(t *testing.T) { runTenantsAtTwoSites(t, twoSites()) }
+
+func TestTenantsWithSeparatePolicies(t *testing.T) {
+	testkit.Long(t)
 	p := twoSites()
+	p.SeparatePolicies = true
+	runTenantsAtTwoSites(t, p)
+}
+
+func runTenantsAtTwoSites(t *testing.T, p plan) {
 	p.TLS, p.Encrypt, p.Restripe, p.Duration = true, true, true, 15*time.Second
 	p.Workloads, p.Commands, p.Faults = []string{"tenants", "scramble"}, []string{"snapshot", "user quota"}, []string{"lost replies"}
 	simulate(t, p, func(r *run) {
