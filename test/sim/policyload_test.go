@@ -69,6 +69,9 @@ func startPolicies(ctx context.Context, r *run) func(*mount) {
 		w.dirs[dir] = first.steady[0].mkdir(top, path.Base(dir))
 	}
 	r.policyModel.change(first, map[string]width{"quota": noLimit, "user quota": noLimit}, func() effect { return confirmed })
+	for _, dir := range grantedDirs { // A new grant would otherwise wait for its volume to arrive.
+		first.limit(dir, cfs.Quota{})
+	}
 	for _, name := range grantNames {
 		w.setGrant(within(callTimeout), first, name, true, r.rng)
 	}
@@ -125,6 +128,10 @@ func (w *policyLoad) state(s *site) ([]witness, []*prober) {
 
 // administer changes a policy, and then writes files that it must protect.
 func (w *policyLoad) administer(ctx context.Context, s *site, rng *rand.Rand) {
+	if rng.IntN(2) == 0 { // The data delays what follows, so that a policy could overtake it.
+		err := s.steady[1].writeFile(ctx, w.dirs[homeDir], "backlog-"+s.name, 0, content(rng.Uint64(), 0, 256<<10))
+		w.world.Log.Info("STEP write a backlog", "at", s.name, "err", err)
+	}
 	switch name := pick(rng, grantNames...); rng.IntN(10) {
 	case 0:
 		w.removeGrant(ctx, s, name)
@@ -442,6 +449,7 @@ func TestAccessIsNeverWiderThanGranted(t *testing.T) {
 	p := twoSites()
 	p.TLS, p.PairWorkloads = true, []string{"policies"}
 	p.Faults, p.Disaster, p.Duration = []string{"split sites"}, "failover, set aside", 15*time.Second
+	p.Bandwidth = 256 << 10
 	simulate(t, p, func(r *run) {
 		r.execute()
 		r.wantReached(crossedGrant)

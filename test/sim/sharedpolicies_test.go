@@ -149,6 +149,7 @@ func TestPoliciesKeepTheirOrderWithData(t *testing.T) {
 	eachPath(t, p, func(a, b *site) {
 		a.makeDirs("/home", "/lost", "/gained")
 		a.putAt("/gained/secret", 100)
+		a.limit("/gained", cfs.Quota{}) // Otherwise the grant also waits for the volume.
 		a.grant(grantOf("team", "/home /lost", ""))
 		a.drain()
 		m := b.newTenant(b.tokenFor("team"))
