@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/replication/internal/link"
 )
 
@@ -56,7 +57,8 @@ func (l *leader) servePeer(ctx context.Context, request []byte) ([]byte, error) 
 	case callPolicies:
 		return l.servePolicies(ctx, body)
 	case callSettle:
-		return l.serveSettle(ctx)
+		s, err := l.settle(ctx)
+		return repl.Encode(&s), err
 	case callReport:
 		return l.serveReport(ctx, body)
 	case callCommit:

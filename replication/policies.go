@@ -159,32 +159,29 @@ func (p *policies) callSource(ctx context.Context, request []byte) (_ []byte, er
 	return m.response, nil
 }
 
-// settle merges the peer's present policies, and makes this site's clients learn the result. It
-// reports whether they knew it already, and whether a grant still waits.
-func (p *policies) settle(ctx context.Context) (idle, waiting bool, err error) {
-	s, err := p.Sync(ctx)
-	if err != nil || s.Changes == p.announced.Load() {
-		return true, s.Waiting, err
-	}
-	if err = p.l.site.SyncSessions(ctx); err == nil {
-		p.announced.Store(s.Changes)
-	}
-	return false, s.Waiting, err
+// settled is the result of settle.
+type settled struct {
+	idle    bool // nothing has changed since the last call
+	waiting bool // see policy.Summary
 }
-
-// settled is the response to a callSettle.
-type settled struct{ idle, waiting bool }
 
 // Code implements repl.Message.
 func (s *settled) Code(c *repl.Codec) { c.Flags(&s.idle, &s.waiting) }
 
-func (l *leader) serveSettle(ctx context.Context) (_ []byte, err error) {
-	p, s := l.policies.Load(), &settled{}
+// settle merges the peer's present policies, and makes this site's clients learn the result.
+func (l *leader) settle(ctx context.Context) (settled, error) {
+	p := l.policies.Load()
 	if p == nil {
-		return nil, cfs.Errorf("", cfs.Unavailable, "the pairing has changed")
+		return settled{}, cfs.Errorf("", cfs.Unavailable, "the pairing has changed")
 	}
-	s.idle, s.waiting, err = p.settle(ctx)
-	return repl.Encode(s), err
+	s, err := p.Sync(ctx)
+	idle := s.Changes == p.announced.Load() || !l.stored.Load().Policies.Shared()
+	if err == nil && !idle {
+		if err = l.site.SyncSessions(ctx); err == nil {
+			p.announced.Store(s.Changes)
+		}
+	}
+	return settled{idle, s.Waiting}, err
 }
 
 // settlePolicies returns when both sites have merged each other's policies, if they share them.
@@ -195,14 +192,12 @@ func (d *drainer) settlePolicies(ctx context.Context) error {
 		if err != nil || min(own.level, peer.level) < cfs.LevelSharedPolicies || own.paused || peer.paused {
 			return true, err
 		}
-		var here, there settled
-		b, err := d.serveSettle(ctx)
+		here, err := d.settle(ctx)
 		if err != nil || !d.stored.Load().Policies.Shared() {
 			return true, err
 		}
-		if err = repl.Decode(b, &here); err == nil {
-			b, err = d.call(ctx, callSettle, nil)
-		}
+		var there settled
+		b, err := d.call(ctx, callSettle, nil)
 		if err == nil {
 			err = repl.Decode(b, &there)
 		}
