@@ -421,7 +421,11 @@ func (w *policyLoad) probeQuotas(s *site, rng *rand.Rand) {
 		return
 	}
 	for _, policy := range names(limits) {
-		if bound := w.policyModel.bound(policy, observation{siteSpan: at, written: written}); limits[policy] > bound {
+		o := observation{siteSpan: at}
+		if limits[policy] != noLimit { // A new volume arrives with the data, and its quotas follow.
+			o.written = written
+		}
+		if bound := w.policyModel.bound(policy, o); limits[policy] > bound {
 			w.violated("site %s: the %s is %d bytes, but at most %d were granted", s.name, policy, limits[policy], bound)
 		}
 	}

@@ -134,8 +134,10 @@ func (m *policyModel) has(at siteSpan, c *policyChange) bool {
 
 // binds reports whether a change must be in effect, or replaced, during an observation.
 func (m *policyModel) binds(c *policyChange, o observation) bool {
-	return c.confirmed && (m.has(o.siteSpan, c) || c.site == o.written.site && c.end < o.written.start)
+	return c.confirmed && (m.has(o.siteSpan, c) || precedes(c, o.written))
 }
+
+func precedes(c *policyChange, call siteSpan) bool { return c.site == call.site && c.end < call.start }
 
 // mayReplace reports whether a change can have been made with knowledge of another one. Otherwise
 // it is earlier or concurrent, and cannot widen what the other allows.
@@ -152,20 +154,24 @@ func (m *policyModel) bound(policy string, o observation) width {
 	defer m.mu.Unlock()
 	var possible []*policyChange
 	var limit width
+	// A widening must wait for the removals that came before it.
+	followsRemoval := func(c *policyChange) bool { return c.site == o.removed.site && o.removed.end < c.start }
 	for _, c := range m.changes {
-		// A widening must wait for the removals that came before it.
-		afterRemoval := c.site == o.removed.site && o.removed.end < c.start
-		if w, ok := c.widths[policy]; ok && c.start < o.end && !afterRemoval {
-			possible, limit = append(possible, c), max(limit, w)
+		if w, ok := c.widths[policy]; ok && c.start < o.end {
+			if possible = append(possible, c); !followsRemoval(c) {
+				limit = max(limit, w)
+			}
 		}
 	}
-	for _, c := range m.changes {
-		allowed, ok := c.widths[policy]
-		if !ok || !m.binds(c, o) {
+	for _, c := range possible {
+		if !m.binds(c, o) {
 			continue
 		}
+		// If c was set aside with the removal, only the last change of its site meets the other's.
+		sent := c.site != o.removed.site || precedes(c, o.written) || m.has(siteSpan{span: o.removed.span}, c)
+		allowed := c.widths[policy]
 		for _, later := range possible {
-			if m.mayReplace(later, c) {
+			if m.mayReplace(later, c) && !(sent && followsRemoval(later)) {
 				allowed = max(allowed, later.widths[policy])
 			}
 		}
