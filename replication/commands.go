@@ -73,7 +73,12 @@ func (c *command) change(ctx context.Context) (err error) {
 	if edit == nil {
 		return cfs.Errorf("", cfs.Unsupported, "the leader does not support replication action %d", action)
 	}
-	c.peer = c.refreshPeer(ctx)
+	if c.peer = c.refreshPeer(ctx); c.peer != nil && c.req.SharePolicies != nil {
+		// A site that is still in doubt would conclude that it had missed the switch. choosePolicies
+		// explains why these calls can fail.
+		_, _ = c.settle(ctx)
+		_, _ = c.call(ctx, callSettle, nil)
+	}
 	if c.own, err = c.ownReport(c.stored.Load()); err != nil {
 		return err
 	}

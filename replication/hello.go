@@ -79,7 +79,7 @@ func (l *leader) pair(_ context.Context, p link.Peer, old, trust link.Trust) err
 		if next.trust = trust; p.Pairing == link.Admit {
 			// A new pair shares its policies, and one with a rebuilt site goes on as before.
 			if shared := next.Pairing == 0 || next.Policies.Shared(); shared && min(own.level, peer.level) >= cfs.LevelSharedPolicies {
-				next.Policies = 1
+				next.Policies = firstShared
 			} else {
 				next.Policies = 0
 			}
@@ -87,6 +87,9 @@ func (l *leader) pair(_ context.Context, p link.Peer, old, trust link.Trust) err
 		} else {
 			next.Pairing, next.Site, next.Join = peer.pairing, 1-peer.site, &peer.status.Counters
 			next.ReadOnly, next.JoinReadOnly = next.JoinReadOnly, false
+			if next.Policies, err = l.joiningEpoch(); err != nil {
+				return err
+			}
 		}
 		next.Names[next.Site], next.Names[1-next.Site] = trust.Site(), p.Site
 		return nil

@@ -15,6 +15,9 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
+// firstShared is the epoch of a new pair that shares its policies.
+const firstShared repl.PolicyEpoch = 1
+
 // grantFollower is a Site that can store the peer's grants. *raftmeta.Leadership is one.
 type grantFollower interface {
 	FollowGrant(ctx context.Context, old, next *cfs.Grant) error
@@ -133,8 +136,9 @@ func (l *leader) serveMarked(ctx context.Context, request []byte) (_ []byte, err
 }
 
 // callSource sends a request that does not read file data to the peer's source. It holds the
-// response back until this site's grants allow no more than the peer's did then.
-func (p *policies) callSource(ctx context.Context, request []byte) (_ []byte, err error) {
+// response back until this site's grants allow no more than the peer's did then. Unless resumes is
+// set, this site may have discarded changes since the last round, and needs another.
+func (p *policies) callSource(ctx context.Context, request []byte, resumes bool) (_ []byte, err error) {
 	m, peer := &marked{}, p.l.observed.peerReport()
 	isMarked := peer != nil && peer.level >= cfs.LevelSharedPolicies
 	if !isMarked {
@@ -147,7 +151,7 @@ func (p *policies) callSource(ctx context.Context, request []byte) (_ []byte, er
 	switch {
 	case err != nil || !max(m.state.Epoch, p.l.stored.Load().Policies).Shared():
 		return m.response, err
-	case isMarked:
+	case isMarked && resumes:
 		err = p.Await(ctx, m.state)
 	default:
 		_, err = p.Sync(ctx)
@@ -209,6 +213,17 @@ func (d *drainer) settlePolicies(ctx context.Context) error {
 	})
 }
 
+// joiningEpoch returns the first epoch of the site that joins. It takes the peer's, unless it has
+// policies of its own: those must not reach the peer's files before an administrator has seen them.
+func (l *leader) joiningEpoch() (epoch repl.PolicyEpoch, err error) {
+	err = l.view(func(local fsm.Replica) {
+		if ps := local.Policies(); local.Level() >= cfs.LevelSharedPolicies && (ps.HasGrants() || len(ps.Limits(cfs.RootIno)) > 0) {
+			epoch = firstShared + 1
+		}
+	})
+	return epoch, err
+}
+
 // choosePolicies makes the sites share their policies, or keep separate ones.
 func (c *command) choosePolicies(next *settings, shared bool) error {
 	switch {
@@ -251,5 +266,8 @@ func (l *leader) describePolicies(s *wirepb.ReplicationStatus) {
 	s.PolicyDifferences, s.PolicyDifferenceCount = summary.Differences, uint64(summary.Differing)
 	if summary.Problem != nil || !summary.Compared {
 		s.PolicyNote = printable.Error(cmp.Or(summary.Problem, errors.New("the comparison has not finished")))
+	}
+	if summary.Problem != nil && summary.Differing > 0 {
+		s.PolicyNote += "; the values of " + s.Peer + " may be out of date"
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -29,6 +30,7 @@ type streams struct {
 	done     chan struct{}
 	ready    chan struct{} // closed when source is set
 	source   *stream.Source
+	resumes  atomic.Bool // a call has succeeded
 }
 
 func (l *leader) startStreams(s *settings) *streams {
@@ -106,7 +108,9 @@ func (t *streams) Call(ctx context.Context, bulk bool, request []byte) (response
 	if bulk {
 		response, err = t.l.call(ctx, callStreamBulk, request)
 	} else {
-		response, err = t.policies.callSource(ctx, request)
+		if response, err = t.policies.callSource(ctx, request, t.resumes.Load()); err == nil {
+			t.resumes.Store(true)
+		}
 	}
 	t.l.received.add(len(response))
 	return response, err

@@ -191,6 +191,9 @@ type PolicyState struct {
 	// Doubt is not zero if the site was taken back in time or has discarded changes, and has not
 	// merged the peer's policies since. A later version then need not be based on an earlier one.
 	Doubt uint64
+	// Outdated is set during a doubt if the site has discarded changes, or has missed a switch. A
+	// grant that only this site has is then one of those changes, or was removed before that switch.
+	Outdated bool
 }
 
 // Code implements Message.
@@ -199,6 +202,7 @@ func (x *PolicyState) Code(c *Codec) {
 	for _, v := range [...]*uint64{&x.Stream, &x.Changes, &x.Position, &x.Doubt} {
 		Uint(c, v)
 	}
+	c.Flags(&x.Outdated)
 }
 
 // Continues reports whether x is old or a later state of the same history.

@@ -20,7 +20,7 @@ func (t *tx) transition(x repl.Transition) {
 	t.SetCounter(schema.Condition, uint64(now))
 	if x.Set.Has(repl.Discarding) {
 		t.outbox.resetStream(cmp.Or(t.outboxState().Stream+t.Index, 1))
-		policyWriter{t}.doubt()
+		policyWriter{t}.doubt(true)
 	}
 	t.absences.setReadOnly(t.replicationConfig().ReadOnly || now.Has(repl.Rewound))
 	t.forgetFeatures()
@@ -33,7 +33,7 @@ func (t *tx) rewind() {
 		t.SetCounter(schema.RewoundIndex, t.Counter(schema.Applied))
 	}
 	t.SetCounter(schema.LostFrom, t.Counter(schema.HybridClock)+1)
-	policyWriter{t}.doubt()
+	policyWriter{t}.doubt(false)
 	t.transition(repl.Transition{Set: repl.Rewound | repl.Mirroring})
 }
 

@@ -62,7 +62,7 @@ func (mg *merger) checkMerged() {
 	holds := func(ok bool, fault string) {
 		invariants.Check(ok || mg.Err() != nil, "merge of inode %d %s: %+v", s.Ino, fault, s)
 	}
-	holds(len(mg.outbox.current.Inodes) == 0 || s.PublishLink || s.PublishPermissions, "is sent back")
+	holds(len(mg.outbox.current.Inodes) == 0 || s.PublishLink || s.PublishPermissions || len(s.Inherit) > 0, "is sent back")
 	holds(mg.Counter(schema.HybridClock) >= s.Latest() && mg.Counter(schema.NextIno) > s.Ino.Counter(), "is ahead of the counters")
 	n, exists := mg.inode(s.Ino)
 	for _, l := range s.Links {

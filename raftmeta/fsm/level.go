@@ -40,4 +40,8 @@ func (t *tx) raiseLevel(level cfs.Level) {
 	if old < cfs.LevelVolumes && level >= cfs.LevelVolumes {
 		t.startVolumes()
 	}
+	// It may have been restored to a time before the sites began to share policies.
+	if old < cfs.LevelSharedPolicies && t.Counter(schema.RewoundIndex) != 0 {
+		policyWriter{t}.doubt(false)
+	}
 }

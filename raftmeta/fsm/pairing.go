@@ -39,7 +39,7 @@ func (t *tx) setReplication(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 		t.RaiseCounter(schema.HybridClock, c.Clock)
 	}
 	if c.Policies != old.Policies {
-		t.SetCounter(schema.PolicyEpoch, uint64(c.Policies))
+		policyWriter{t}.switchTo(c.Policies)
 	}
 	t.transition(c.Transition)
 	t.absences.setReadOnly(c.ReadOnly || t.condition().Has(repl.Rewound))
@@ -70,6 +70,7 @@ func (t *tx) pair(c *repl.Config) cfs.Kind {
 	t.dropStages(true)
 	t.transition(repl.Transition{Clear: repl.AllConditions})
 	t.del(schema.CounterKey(schema.LostFrom))
+	policyWriter{t}.endDoubt()
 	for _, key := range t.AllKeys(schema.PairingKey(schema.PairingAside)) {
 		t.del(key)
 	}

@@ -34,6 +34,7 @@ func (ps *Policies) State() repl.PolicyState {
 	vw, o := ps.vw, ps.vw.outboxState()
 	return repl.PolicyState{
 		Epoch: vw.features().policyEpoch, Stream: o.Stream, Position: o.Next, Changes: vw.Counter(schema.PolicyChanges), Doubt: vw.Counter(schema.PolicyDoubt),
+		Outdated: vw.Counter(schema.PolicyOutdated) != 0,
 	}
 }
 
@@ -51,6 +52,9 @@ func (ps *Policies) Grant(name string) *cfs.Grant {
 	ps.load()
 	return ps.byName[name]
 }
+
+// HasGrants reports whether there is any grant.
+func (ps *Policies) HasGrants() bool { return len(ps.vw.config().Grants(0, 1)) > 0 }
 
 // GrantsOf returns the modes with which grants list a directory, by their names.
 func (ps *Policies) GrantsOf(dir cfs.Ino) map[string]cfs.GrantMode {

@@ -125,9 +125,26 @@ func (pw policyWriter) setGrant(op *cfs.Op) cfs.Kind {
 }
 
 // doubt records that this site's versions may no longer show what its writes are based on.
-func (pw policyWriter) doubt() {
-	if pw.features().listsPolicies {
-		pw.SetCounter(schema.PolicyDoubt, max(pw.Index, pw.Counter(schema.Applied)))
+func (pw policyWriter) doubt(outdated bool) {
+	if !pw.features().listsPolicies {
+		return
+	}
+	if pw.SetCounter(schema.PolicyDoubt, max(pw.Index, pw.Counter(schema.Applied))); outdated {
+		pw.SetCounter(schema.PolicyOutdated, 1)
+	}
+}
+
+func (pw policyWriter) endDoubt() {
+	if pw.Counter(schema.PolicyDoubt) != 0 {
+		pw.Delete(schema.CounterKey(schema.PolicyDoubt))
+		pw.Delete(schema.CounterKey(schema.PolicyOutdated))
+	}
+}
+
+// switchTo stores another epoch.
+func (pw policyWriter) switchTo(epoch repl.PolicyEpoch) {
+	if pw.SetCounter(schema.PolicyEpoch, uint64(epoch)); pw.Counter(schema.PolicyDoubt) != 0 {
+		pw.doubt(true)
 	}
 }
 
@@ -137,7 +154,7 @@ func (pw policyWriter) update(op *cfs.Op) cfs.Kind {
 	switch epoch := pw.features().policyEpoch; {
 	case repl.Decode(op.Value, &u) != nil || len(u.Was) != len(u.Now) || len(u.Now) > repl.MaxPolicyBatch:
 		return cfs.Invalid
-	case !epoch.Shared() || u.Epoch != epoch || u.Pairing != pw.Counter(schema.Pairing):
+	case !epoch.Shared() && len(u.Now) > 0 || u.Epoch != epoch || u.Pairing != pw.Counter(schema.Pairing):
 		return cfs.NoLease
 	}
 	ps := pw.reader()
@@ -156,8 +173,8 @@ func (pw policyWriter) update(op *cfs.Op) cfs.Kind {
 		pw.setVersion(now.PolicyKey, now.Version, now.Since)
 		pw.list(repl.Policy{PolicyKey: now.PolicyKey})
 	}
-	if u.Doubt != 0 && u.Doubt == pw.Counter(schema.PolicyDoubt) {
-		pw.Delete(schema.CounterKey(schema.PolicyDoubt))
+	if u.Doubt == pw.Counter(schema.PolicyDoubt) {
+		pw.endDoubt()
 	}
 	return cfs.KindOK
 }

@@ -68,11 +68,26 @@ func (t *tx) relabelDir(i cfs.Ino, limit int) int {
 	for _, e := range entries {
 		if n, ok := t.inode(e.ino); !ok {
 			t.Corrupt(schema.InodeKey(e.ino))
+		} else if t.staysOutside(n, dir.Volume) {
+			n.IsShared = true
+			t.putInode(n)
 		} else if t.relabel(n, dir.Volume) {
 			t.putInode(n)
 		}
 	}
 	return len(entries)
+}
+
+// staysOutside reports whether a file has a name outside a new volume, and must not enter it. The
+// other site may have granted the volume, and could not see that name when it checked for such
+// files.
+func (t *tx) staysOutside(n *schema.Inode, to cfs.VolumeID) bool {
+	if n.IsDir() || n.Nlink < 2 || n.Volume == to || !t.features().policyEpoch.Shared() {
+		return false
+	}
+	v := t.volume(to)
+	root, ok := t.inode(v.Root)
+	return ok && v.State == cfs.VolumeConverting && slices.ContainsFunc(t.linkDirs(n), func(dir cfs.Ino) bool { return t.within(dir, root, cfs.Exists) != cfs.Exists })
 }
 
 func (t *tx) finishRelabelling(id cfs.VolumeID) {
@@ -160,24 +175,29 @@ func (t *tx) moved(n *schema.Inode, from cfs.VolumeID, to *schema.Inode) {
 // maxLinkLooks bounds the names of a file that are examined for their volumes.
 const maxLinkLooks = 16
 
-// linkVolumes returns the volumes of the directories of n's names, up to the first that is stop. It
-// may omit some.
-func (t *tx) linkVolumes(n *schema.Inode, stop cfs.VolumeID) (ids []cfs.VolumeID) {
-	visit := func(i cfs.Ino) (found bool) {
-		dir, ok := t.inode(i)
-		if ok {
-			ids = append(ids, dir.Volume)
-		}
-		return ok && dir.Volume == stop
-	}
-	if n.Link.Dir != 0 && visit(n.Link.Dir) {
-		return ids
+// linkDirs returns the directories of n's names. It may omit some.
+func (t *tx) linkDirs(n *schema.Inode) (dirs []cfs.Ino) {
+	if n.Link.Dir != 0 {
+		dirs = append(dirs, n.Link.Dir)
 	}
 	prefix := schema.Key(schema.PrefixLink, uint64(n.Ino))
 	keys, _ := t.FirstKeys(prefix, schema.After(prefix), maxLinkLooks)
 	for _, k := range keys {
-		if len(k) <= schema.LinkKeyPrefix || visit(schema.InoAt(k, 9)) {
-			break
+		if len(k) > schema.LinkKeyPrefix {
+			dirs = append(dirs, schema.InoAt(k, 9))
+		}
+	}
+	return dirs
+}
+
+// linkVolumes returns the volumes of the directories of n's names, up to the first that is stop. It
+// may omit some.
+func (t *tx) linkVolumes(n *schema.Inode, stop cfs.VolumeID) (ids []cfs.VolumeID) {
+	for _, i := range t.linkDirs(n) {
+		if dir, ok := t.inode(i); ok {
+			if ids = append(ids, dir.Volume); dir.Volume == stop {
+				break
+			}
 		}
 	}
 	return ids

@@ -17,7 +17,9 @@ const maxDescription = 300
 func (p *planner) describe(k repl.PolicyKey, site, peer string) string {
 	mine, theirs := p.policies.Get(k), p.peer.get(k)
 	own, other := value(&mine), value(&theirs.Policy)
-	if own == other {
+	if own == other && k.Dir != 0 {
+		own, other = fmt.Sprint(mine.Quota.Bytes, " bytes"), fmt.Sprint(theirs.Quota.Bytes, " bytes")
+	} else if own == other {
 		other = "the same paths, but other directories at or above them"
 	}
 	return printable.Escape(fmt.Sprintf("%s: %s at %s; %s at %s", p.name(k), own, site, other, peer))

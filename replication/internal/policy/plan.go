@@ -76,12 +76,15 @@ func (p *planner) grant(k repl.PolicyKey) change {
 		return slices.ContainsFunc(mine.Paths, func(own repl.GrantPath) bool { return own.Root == g.Root && own.Path == g.Path })
 	}}
 	interim := mine
-	switch order(&mine, theirs, p.state.Doubt != 0, e.read.Doubt != 0) {
-	case mineWins:
-	case theirsWins:
+	switch winner := order(&mine, theirs, p.state.Doubt != 0, e.read.Doubt != 0); {
+	case p.state.Outdated && theirs.Unset() && !mine.Removed:
+		c.now = repl.Policy{PolicyKey: k, Version: mine.Version, Since: mine.Version, Removed: true}
+		interim, c.conflict = c.now, true
+	case winner == mineWins, e.read.Outdated && mine.Unset() && !theirs.Removed:
+	case winner == theirsWins:
 		c.now, interim = *theirs, x.of(&mine, theirs)
 		c.now.Since = interim.Since
-	case concurrent:
+	default:
 		if c.conflict, x.twins = !mine.SameValue(theirs), true; !c.conflict {
 			both := joined(&mine, theirs)
 			c.now.Version, c.now.Since = both.Version, both.Since

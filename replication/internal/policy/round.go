@@ -65,8 +65,8 @@ func (r *round) view(fn func(*planner)) error {
 	})
 }
 
-// run executes a round, if a caller wants one or the sites share policies. It fetches if it is
-// wanted or due.
+// run executes a round, if a caller wants one, the sites share policies, or this one is in doubt.
+// It fetches if it is wanted or due.
 func (r *round) run(ctx context.Context, wanted, due bool) (ran, fetched bool, err error) {
 	var state repl.PolicyState
 	var level cfs.Level
@@ -78,7 +78,7 @@ func (r *round) run(ctx context.Context, wanted, due bool) (ran, fetched bool, e
 	case err != nil:
 		r.summary.Problem = err
 		return true, false, err
-	case !wanted && !r.epoch.Shared(), !fetched && state.Changes == r.mine.state.Changes && len(r.waiting) == 0:
+	case !wanted && !r.epoch.Shared() && state.Doubt == 0, !fetched && state.Changes == r.mine.state.Changes && len(r.waiting) == 0:
 		return false, false, nil
 	case fetched:
 		r.fetchErr, r.storeErr = r.fetch(ctx), nil
@@ -87,7 +87,7 @@ func (r *round) run(ctx context.Context, wanted, due bool) (ran, fetched bool, e
 	if r.summary.Compared {
 		err = r.merge(ctx)
 	}
-	if fetched = fetched && r.fetchErr == nil; err == nil && fetched && state.Doubt != 0 && r.merges() && r.storeErr == nil {
+	if fetched = fetched && r.fetchErr == nil; err == nil && fetched && state.Doubt != 0 && r.storeErr == nil {
 		err = r.update(ctx, 0, nil, state.Doubt)
 	}
 	r.summary.Problem = cmp.Or(r.fetchErr, err, r.storeErr)

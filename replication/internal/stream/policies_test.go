@@ -169,6 +169,43 @@ func TestRestoredSiteWidensNothing(t *testing.T) {
 	wantPolicies(a, b, "g=/q(3)")
 }
 
+func TestBackupFromBeforeTheSwitchRevivesNoGrant(t *testing.T) {
+	for _, level := range []cfs.Level{cfs.LevelTenants, cfs.MaxLevel} {
+		a, b := newSiteAt(t, 0, level), newSiteAt(t, 1, level)
+		pair(a, b, testPairing)
+		drain(a, b)
+		upgrade := cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.MaxLevel}
+		b.storeGrant(nil, &cfs.Grant{Name: "g", Volumes: []cfs.GrantVolume{{Root: cfs.RootIno, Path: "/", Mode: rw}}}, 0)
+		backup := b.store.View()
+		b.revoke("g")
+		a.lead(upgrade)
+		b.lead(upgrade)
+		sharePolicies(a, b)
+		drain(a, b)
+		b.restore(backup)
+		b.lead(upgrade)
+		b.startMerger()
+		wantPolicies(a, b, "")
+		b.grant("g", ro, cfs.RootIno)
+		wantPolicies(a, b, "g=/(1)")
+	}
+}
+
+func TestGrantOmitsAFileThatWasLinkedMeanwhile(t *testing.T) {
+	a, b := sharingPair(t)
+	a.sh("mkdir d; write secret x; write d/own x; ln d/own d/again")
+	drain(a, b)
+	a.sh("mkvolume d")
+	a.grant("g", rw, a.ino("d"))
+	b.sh("ln secret d/link")
+	wantPolicies(a, b, "g=/d(3)")
+	for _, s := range []*testSite{a, b} {
+		if secret, own := s.access("g", s.ino("secret")), s.access("g", s.ino("d/own")); secret != cfs.GrantNone || own != rw {
+			t.Errorf("site %d allows %d for the outside file, and %d for the grant's own", s.number, secret, own)
+		}
+	}
+}
+
 func TestSwitchTakesTheNarrowerPolicies(t *testing.T) {
 	a, b := newPair(t)
 	a.ids, b.ids = swapIDs{}, swapIDs{}

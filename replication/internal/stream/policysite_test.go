@@ -27,8 +27,14 @@ func (s *testSite) startMerger() {
 		Pairing: testPairing, Site: "here", Peer: "there", State: s, IDs: s.ids, Log: slog.New(slog.DiscardHandler),
 		Fetch: func(_ context.Context, b []byte) ([]byte, error) {
 			var r policy.Request
-			s.check(repl.Decode(b, &r))
+			if s.check(repl.Decode(b, &r)); r.Epoch > s.peer.replica().Config().Policies {
+				s.peer.configure(func(c *repl.Config) { c.Policies = r.Epoch })
+			}
 			return policy.Serve(s.peer.replica(), &r), nil
+		},
+		SetEpoch: func(e repl.PolicyEpoch) error {
+			s.configure(func(c *repl.Config) { c.Policies = e })
+			return nil
 		},
 		FollowGrant: func(_ context.Context, old, next *cfs.Grant) error {
 			s.storeGrant(old, next, cfs.GrantMerged)

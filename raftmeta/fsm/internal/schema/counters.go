@@ -110,9 +110,10 @@ const (
 	HybridClock = "hybrid-clock"
 
 	// These are the fields of repl.PolicyState.
-	PolicyEpoch   = "policy-epoch"
-	PolicyChanges = "policy-changes"
-	PolicyDoubt   = "policy-doubt"
+	PolicyEpoch    = "policy-epoch"
+	PolicyChanges  = "policy-changes"
+	PolicyDoubt    = "policy-doubt"
+	PolicyOutdated = "policy-outdated"
 )
 
 // CounterKey returns the key of a counter.
