@@ -15,6 +15,7 @@ import (
 func (s *site) setUpTeam() tenant {
 	s.makeDirs("/home", "/lost", "/gained")
 	s.putAt("/gained/secret", 100)
+	s.limit("/gained", cfs.Quota{}) // Otherwise a grant also waits for the volume.
 	s.limit("/v", bytesLimit(4*mib))
 	s.limitOwner("/v", cfs.OwnerUser, 1, 4*mib)
 	s.grant(grantOf("team", "/home /lost", ""))
@@ -59,7 +60,7 @@ func TestPoliciesThroughFailoverAndFailback(t *testing.T) {
 				a.wantShared("volume /v", volumeOf(2*mib))
 				if aside { // The secret is back, so the widenings must be gone.
 					a.wantShared("grant unsent", grantOf("unsent", "/home", ""))
-					a.wantShared("grant created", grantOf("created", "", ""))
+					a.wantShared("grant created", nil)
 					a.wantShared("user 1 in /v", bytesLimit(4*mib))
 				} else {
 					a.wantShared("grant created", grantOf("created", "/gained", ""))
@@ -111,13 +112,17 @@ func TestRestoreRevivesNoPolicy(t *testing.T) {
 	})
 }
 
-// rebuild replaces a lost site with a new cluster, and returns that.
-func (s *site) rebuild() *site {
+// rebuild replaces a lost site with a new cluster, and returns that. It calls each of prepare
+// before the new cluster joins.
+func (s *site) rebuild(prepare ...func(*site)) *site {
 	for _, v := range s.Servers {
 		v.CutPower()
 	}
 	peer, i := s.peer(), slices.Index(s.sites, s)
 	rebuilt := newSite(s.run, s.name, s.Sites[i])
+	for _, fn := range prepare {
+		fn(rebuilt)
+	}
 	s.must(testcluster.ReplacePeer(within(settleTimeout), peer.Cluster, rebuilt.Cluster, s.idMap()))
 	s.sites[i] = rebuilt
 	rebuilt.mountAll()
@@ -141,6 +146,18 @@ func TestRebuiltSiteGetsThePolicies(t *testing.T) {
 		a.setGrant(grantOf("team", "/gained", ""))
 		a.wantShared("volume /v", volumeOf(8*mib))
 		m.wantPaths("/gained", "/gained/secret")
+	})
+}
+
+func TestJoiningSiteWithPoliciesStaysSeparate(t *testing.T) {
+	withPair(t, policyPlan(), func(ctx context.Context, a, b *site) {
+		a.setUpTeam()
+		all := grantOf("all", "", "/")
+		a = a.rebuild(func(s *site) { s.grant(all) })
+		a.drain()
+		a.wantMode(admin.PoliciesSeparate)
+		a.wantPolicy("grant all", all)
+		b.wantPolicy("grant all", nil)
 	})
 }
 

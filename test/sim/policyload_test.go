@@ -442,9 +442,16 @@ func (w *policyLoad) during(disaster func()) {
 	disaster()
 }
 
-// churn changes policies at one stage of a disaster. The receiver may be nil.
+// churn changes policies at one stage of a disaster, and creates a grant that the other site has
+// never had. The receiver may be nil.
 func (w *policyLoad) churn(s *site) {
-	for i := 0; w != nil && i < 4; i++ {
+	if w == nil {
+		return
+	}
+	name := fmt.Sprint("new", w.unique(0))
+	w.setGrant(within(callTimeout), s, name, true, s.rng)
+	w.enrol(s, name)
+	for range 4 {
 		w.administer(within(callTimeout), s, s.rng)
 	}
 }
