@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -43,6 +44,13 @@ func exerciseReplication(t *testing.T, sites *cluster.Sites, a *admin, m *cluste
 	drain()
 
 	a.run("replication pause")
+	if bytes.Contains(run(t, "cfs", "admin", "replication", "set", "--help"), []byte("--policies")) {
+		a.run("volume create", "/replicated/volume", "--quota-bytes", "2GiB")
+		for _, command := range []string{"volume create /replicated/volume --quota-bytes 1GiB", "quota set /replicated/volume --user 7 --quota-inodes 9"} {
+			_, err := sites.B.Admin(ctx, strings.Fields(command)...)
+			must(t, err)
+		}
+	}
 	must(t, os.Remove(filepath.Join(there, "removed")))
 	for i, dir := range []string{here, there} {
 		must(t, os.Mkdir(filepath.Join(dir, "merged"), 0o755))
