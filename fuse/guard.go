@@ -20,14 +20,17 @@ const (
 	// that are meant for the daemon.
 	guardScript = `trap '' HUP INT QUIT TERM USR1 USR2; trap : VTALRM; read _; echo >&3`
 	// keeperScript is the guard of a recoverable mount, whose connection is descriptor 4. It aborts at a line of input, or if
-	// the daemon still has threads 5 s after its death. Otherwise it holds the connection for a minute.
+	// the daemon still has a live thread 5 s after its death, which may be the main one. Otherwise it
+	// holds the connection for a minute.
 	keeperScript = `trap '' HUP INT QUIT TERM USR1 USR2; trap : VTALRM
 if read _ || [ ! -d "$DIR" ]; then echo >&3; exit; fi
 waited=0 stuck=0
 while [ -d "$DIR" ] && [ $((waited += 1)) -le 60 ]; do
 	sleep 1
 	set -- /proc/$PPID/task/*
-	if [ $# -gt 1 ] && [ $((stuck += 1)) -eq 5 ] && [ $waited -eq 5 ]; then echo >&3; exit; fi
+	main=') Z '; read -r main </proc/$PPID/stat
+	case $main in *') Z '*) shift; esac
+	if [ $# -gt 0 ] && [ $((stuck += 1)) -eq 5 ] && [ $waited -eq 5 ]; then echo >&3; exit; fi
 done`
 )
 
