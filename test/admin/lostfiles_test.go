@@ -24,7 +24,7 @@ func adviceOf(t *testing.T, c *cluster.Cluster, state cfsadmin.HealthState, text
 		h := &status.Health
 		return c.AdminJSON(t.Context(), &status, "status") == nil && h.State == state &&
 			(text == "" || strings.Contains(h.Reasons[0].NextStep, text))
-	})
+	}, func() string { return fmt.Sprintf("%+v\n%+v", status.Health, status.Space) })
 	if text == "" {
 		return nil
 	}
