@@ -62,17 +62,18 @@ var pairWorkloads = map[string]workload{
 // run is the execution of a plan.
 type run struct {
 	plan
-	t       *testing.T
-	world   *simhost.World
-	rng     *rand.Rand // for the test's goroutine
-	sites   []*site
-	conduit *simhost.Machine
-	workers sync.WaitGroup
-	checks  []func(*mount)
-	history *history // nil without the linearizability workload
-	reached coverage
-	allowed allowanceCounts
-	trace   uint32
+	t         *testing.T
+	world     *simhost.World
+	rng       *rand.Rand // for the test's goroutine
+	sites     []*site
+	conduit   *simhost.Machine
+	workers   sync.WaitGroup
+	settingUp sync.WaitGroup // until all workloads have started
+	checks    []func(*mount)
+	history   *history // nil without the linearizability workload
+	reached   coverage
+	allowed   allowanceCounts
+	trace     uint32
 
 	policyModel policyModel
 	policyLoad  *policyLoad // nil without the workload "policies"
@@ -183,12 +184,7 @@ func (r *run) underFaults() {
 			s.outage = s.newOutage()
 		}
 	}
-	for _, name := range r.PairWorkloads {
-		r.checks = append(r.checks, pairWorkloads[name](ctx, r))
-	}
-	for _, name := range r.Workloads {
-		r.checks = append(r.checks, workloads[name](ctx, r))
-	}
+	r.startWorkloads(ctx)
 	schedule := nemesis.Schedule{
 		Seed: r.Seed, MaxActive: r.Overlap, Duration: r.Duration, Gap: nemesis.Range{Max: 3 * time.Second},
 		Before: r.history.burst,
@@ -203,6 +199,17 @@ func (r *run) underFaults() {
 	}
 	_, err := schedule.Run(ctx)
 	r.must(err)
+}
+
+func (r *run) startWorkloads(ctx context.Context) {
+	r.settingUp.Add(1)
+	defer r.settingUp.Done()
+	for _, name := range r.PairWorkloads {
+		r.checks = append(r.checks, pairWorkloads[name](ctx, r))
+	}
+	for _, name := range r.Workloads {
+		r.checks = append(r.checks, workloads[name](ctx, r))
+	}
 }
 
 // repeat calls step in a new goroutine, with pauses of about the given length, until ctx ends.

@@ -129,6 +129,7 @@ func startFill(ctx context.Context, r *run) func(*mount) {
 	m, reader := r.sites[0].steady[0], r.sites[0].steady[1]
 	dir := m.mkdir(cfs.RootIno, "fill")
 	r.workers.Go(func() {
+		r.settingUp.Wait() // The other workloads need space for their first files.
 		var last object
 		var err error
 		files := 0
