@@ -32,7 +32,7 @@ func TestReplication(t *testing.T) {
 	s.Run("HardLinks", checkHardLinks)
 	s.Run("SizeAndBytesAppearTogether", checkSizeAndBytesAppearTogether)
 	s.Run("ReplacedFileIsNeverAbsentOrEmpty", checkReplacedFile)
-	s.Run("VolumesWithoutQuotasOrSnapshots", checkVolumesReplicate)
+	s.Run("VolumesWithQuotasButNoSnapshots", checkVolumesReplicate)
 	s.Run("BandwidthLimit", checkBandwidthLimit)
 	s.Run("ConcurrentChanges", checkConcurrentChanges)
 	s.Run("UncommittedLocalWrite", checkUncommittedLocalWrite)
@@ -152,7 +152,7 @@ func checkReplacedFile(t *testing.T, s *harness.TwoSites) {
 
 func checkVolumesReplicate(t *testing.T, s *harness.TwoSites) {
 	volume := "/" + filepath.Base(s.DirA) + "/volume"
-	harness.Admin(t, s.A, "volume", "create", volume, "--quota-bytes", "1MiB")
+	harness.Admin(t, s.A, "volume", "create", volume)
 	must(t, posixcheck.WriteFile(s.DirA+"/volume/small", []byte("small")))
 	harness.Admin(t, s.A, "snapshot", "create", volume, "local")
 	s.Converge()
@@ -162,12 +162,17 @@ func checkVolumesReplicate(t *testing.T, s *harness.TwoSites) {
 	_, err := os.Stat(s.DirB + "/volume/.snapshots/local")
 	posixcheck.WantErrno(t, "site A's snapshot on site B", err, unix.ENOENT)
 
-	// The quota applies neither to site B nor to the changes that come from there.
+	// A quota does not refuse what site B wrote before it knew of it.
+	s.ReplicationCommand(s.A, "pause")
+	harness.Admin(t, s.A, "volume", "set", volume, "--quota-bytes", "1MiB")
 	must(t, posixcheck.WriteFile(s.DirB+"/volume/large", posixcheck.Content(1, 3<<20)))
 	must(t, os.Remove(s.DirB+"/volume/small"))
+	s.ReplicationCommand(s.A, "resume")
 	s.Converge()
 	posixcheck.SameBytes(t, "site A's snapshot", s.DirA+"/volume/.snapshots/local/small", []byte("small"))
-	posixcheck.WantErrno(t, "a local write beyond the quota", posixcheck.WriteFile(s.DirA+"/volume/more", posixcheck.Content(2, 1<<20)), unix.EDQUOT)
+	for _, dir := range []string{s.DirA, s.DirB} {
+		posixcheck.WantErrno(t, "a write beyond the quota in "+dir, posixcheck.WriteFile(dir+"/volume/more", posixcheck.Content(2, 1<<20)), unix.EDQUOT)
+	}
 }
 
 // checkBandwidthLimit bounds the bytes that pass in a measured time, so load cannot fail it.
