@@ -14,7 +14,8 @@ import (
 
 // A formatted device is pending until the cluster's state shows that it belongs to the cluster. A
 // pending device is not in the store, so the node does not serve it, register it, delete from it or
-// write shards to it. An admitted device is then bound to the cluster's identity.
+// write shards to it; requests for it fail with a transient error. An admitted device is then bound
+// to the cluster's identity.
 
 // bindEvery is the interval at which the node checks for admitted devices that are not bound yet.
 const bindEvery = 250 * time.Millisecond
@@ -107,30 +108,33 @@ type admitter struct {
 	err  error         // its result
 }
 
-// poll starts admitPending if a device needs it, and then waits for at most patience. If no
-// leader responds, the devices stay pending. It returns the error of a finished admitPending.
-func (a *admitter) poll(ctx context.Context, patience time.Duration) error {
-	if a.done == nil {
-		if len(a.n.devices.pending()) == 0 {
-			return nil
-		}
-		m, err := a.n.leaderMap(ctx)
-		if err != nil {
-			a.n.log.Debug("devices are waiting for the cluster's map", "err", err)
-			return nil
-		}
-		done := make(chan struct{})
-		a.done = done
-		a.n.group.Go(func() {
-			defer close(done)
-			a.err = a.n.admitPending(m)
-		})
-		select {
-		case <-a.done:
-		case <-time.After(patience):
-		case <-ctx.Done():
-		}
+// start starts admitPending if a device needs it, and then waits for at most patience. It fails if
+// the leader's map is not available; the devices then stay pending.
+func (a *admitter) start(ctx context.Context, patience time.Duration) error {
+	if a.done != nil || len(a.n.devices.pending()) == 0 {
+		return nil
 	}
+	m, err := a.n.leaderMap(ctx)
+	if err != nil {
+		a.n.log.Debug("devices are waiting for the cluster's map", "err", err)
+		return err
+	}
+	done := make(chan struct{})
+	a.done = done
+	a.n.group.Go(func() {
+		defer close(done)
+		a.err = a.n.admitPending(m)
+	})
+	select {
+	case <-done:
+	case <-time.After(patience):
+	case <-ctx.Done():
+	}
+	return nil
+}
+
+// collect returns the error of admitPending if that has finished.
+func (a *admitter) collect() error {
 	select {
 	case <-a.done:
 		a.done = nil
@@ -271,6 +275,13 @@ func (n *Node) bind(c *candidate, identity cfs.UUID) {
 		c.bound.Store(&identity)
 		n.log.Info("device bound to the cluster", "device", c.sb.Device.String(), "identity", identity.String())
 	}
+}
+
+// isOpen reports whether a device is pending or admitted.
+func (s *deviceSet) isOpen(id cfs.DeviceID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(s.opened, func(c *candidate) bool { return c.log != nil && c.sb.Device == id })
 }
 
 // identity returns the cluster identity that the device is bound to, or zero.

@@ -42,12 +42,16 @@ func (n *Node) heartbeats(ctx context.Context) {
 			}
 		}
 		last = time.Now()
-		if err := admitter.poll(ctx, patience); err != nil {
+		err := admitter.start(ctx, patience)
+		if err := admitter.collect(); err != nil {
 			n.fail(err)
 			return
 		}
 		reply := &wirepb.HeartbeatReply{}
-		err := n.leader.call(ctx, wire.OpHeartbeat, n.heartbeat(), reply)
+		// A first heartbeat without the pending devices would have the leader mark them down.
+		if patience == 0 || !wire.Transient(err) {
+			err = n.leader.call(ctx, wire.OpHeartbeat, n.heartbeat(), reply)
+		}
 		if err == nil {
 			patience = 0
 			err = n.followMap(ctx, reply.MapVersion)

@@ -187,8 +187,11 @@ func (s *Store) read(ctx context.Context, w *wanted, id cfs.DeviceID, key nvme.K
 	if d := s.find(id); d != nil {
 		return d.log.Get(ctx, key, 0, w.size, buf)
 	}
+	if id.Node() == s.cfg.Node {
+		return nil, s.noDevice(op, id)
+	}
 	node := w.lay.nodes[id.Node()]
-	if node == nil || id.Node() == s.cfg.Node || s.cfg.Pool == nil {
+	if node == nil || s.cfg.Pool == nil {
 		return nil, cfs.Errorf(op, cfs.NotFound, "no such device")
 	}
 	ctx = wire.WithStallTimeout(ctx, fetchTimeout)

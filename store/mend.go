@@ -32,7 +32,7 @@ func (s *Store) Mend(ctx context.Context) {
 func (s *Store) Reclaim(ctx context.Context, id cfs.DeviceID) error {
 	d := s.find(id)
 	if d == nil {
-		return s.noDevice("reconcile", id)
+		return s.noDevice("reconcile "+id.String(), id)
 	}
 	ctx, cancel := d.lifetime(ctx)
 	defer cancel()
@@ -52,7 +52,7 @@ func (s *Store) Settle(ctx context.Context, id cfs.DeviceID) error {
 	}
 	devices := s.selected(id)
 	if len(devices) == 0 {
-		return s.noDevice("reconcile", id)
+		return s.noDevice("reconcile "+id.String(), id)
 	}
 	errs := make([]error, len(devices))
 	var group sync.WaitGroup

@@ -176,7 +176,7 @@ func (p *reclaimPass) applyFeed(ctx context.Context, a *audit) error {
 func (s *Store) ApproveReclaim(ctx context.Context, id cfs.DeviceID) error {
 	d := s.find(id)
 	if d == nil {
-		return s.noDevice("approve reclaim", id)
+		return s.noDevice("approve reclaim on "+id.String(), id)
 	}
 	if d.guard.stoppedBytes.Load() == 0 {
 		return cfs.Errorf("approve reclaim", cfs.Invalid, "reclaim has not stopped on device %s", id)

@@ -185,7 +185,7 @@ func (s *Store) device(what string, id uint32, key nvme.Key) (*device, error) {
 	if !key.Stripe.IsZero() {
 		what += key.Stripe.String() + "/" + strconv.Itoa(int(key.Shard))
 	}
-	return nil, cfs.Errorf(what+" on "+cfs.DeviceID(id).String(), cfs.NotFound, "no such device on node %d", s.cfg.Node)
+	return nil, s.noDevice(what+" on "+cfs.DeviceID(id).String(), cfs.DeviceID(id))
 }
 
 // keyFromPB checks and converts a key from the wire.

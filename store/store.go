@@ -36,6 +36,10 @@ type Config struct {
 	// CheckRegistered returns an error unless the map is that of the cluster that the device belongs
 	// to. Reclaim calls it before it deletes shards. It may be nil.
 	CheckRegistered func(m *cfs.Map, device cfs.DeviceID) error
+	// Starting reports whether a device that is not served is open, and may yet be added. Requests
+	// for it then fail with cfs.Unavailable, because cfs.NotFound means that its shards are gone. It
+	// may be nil.
+	Starting func(cfs.DeviceID) bool
 	// ReclaimInterval is the least time between two comparisons of all shards with the stripe table, which is longer
 	// for a device whose comparison takes long; 0 for DefaultReclaimInterval.
 	ReclaimInterval time.Duration
@@ -200,6 +204,10 @@ func (s *Store) DeleteFreed(id cfs.DeviceID, stripes []cfs.StripeID, position ui
 	return n, nil
 }
 
+// noDevice returns the error of a request for a device that is not served.
 func (s *Store) noDevice(op string, id cfs.DeviceID) error {
-	return cfs.Errorf(op, cfs.NotFound, "no device %s on node %d", id, s.cfg.Node)
+	if s.cfg.Starting != nil && s.cfg.Starting(id) {
+		return cfs.Errorf(op, cfs.Unavailable, "device %s is starting", id)
+	}
+	return cfs.Errorf(op, cfs.NotFound, "no such device on node %d", s.cfg.Node)
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"reflect"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -169,5 +170,46 @@ func TestDownIsNotLost(t *testing.T) {
 		}
 		time.AfterFunc(30*time.Second, s.Servers[2].Start)
 		m.wantContent("large", data)
+	})
+}
+
+// A server that restarts serves its devices only when it has the cluster's map. Until then, clients
+// can reach it and the map shows them as down, which is also true of failed devices. It must then
+// join with all of them.
+func TestStartingIsNotLost(t *testing.T) {
+	p := threeServers()
+	p.Sites = []layout{{1, 1}}
+	simulate(t, p, func(r *run) {
+		s, data := r.sites[0], content(1, 0, 4<<20)
+		for range 5 {
+			s.succeeds(s.Join(within(callTimeout)))
+		}
+		s.awaitHealthy()
+		s.put("large", data)
+		voter, rack := s.Servers[:1], s.Servers[1:]
+		for i := range 4 {
+			reader := s.newMount()
+			for _, v := range rack {
+				v.Kill()
+			}
+			time.Sleep(noticeTime)
+			heal := r.world.Partition(machines(voter...), machines(rack...))
+			for _, v := range rack {
+				v.Start()
+			}
+			// The link returns at different points of the servers' retries.
+			time.AfterFunc(30*time.Second+time.Duration(i)*700*time.Millisecond, heal)
+			var read sync.WaitGroup
+			read.Go(func() { reader.wantContent("large", data) })
+			s.awaitStatus(func(status *admin.Status) bool {
+				for _, d := range status.Devices {
+					if n := status.Nodes[d.Node-1]; n.State == "up" && d.State != "up" {
+						r.violated("node %d has returned without device %v", n.ID, d.ID)
+					}
+				}
+				return status.Health.State == admin.Healthy
+			})
+			read.Wait()
+		}
 	})
 }
