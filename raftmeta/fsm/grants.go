@@ -49,25 +49,10 @@ func LinkOutside(r Reader, file, dir cfs.Ino) (path string, _ error) {
 		return "", t.Err()
 	}
 	tree := &inodeScan{t: t, newest: schema.Forever, root: dir, inside: map[cfs.Ino]bool{}}
-	for _, l := range t.allLinks(n) {
+	for l := range t.names(n) {
 		if !tree.contains(l.Dir) {
 			return strings.TrimSuffix(t.path(l.Dir), "/") + "/" + l.Name, t.Err()
 		}
 	}
 	return "", t.Err()
-}
-
-// allLinks returns the names of an inode.
-func (vw *view) allLinks(n *schema.Inode) (links []cfs.Link) {
-	if n.Link.Dir != 0 {
-		if links = append(links, n.Link); n.IsDir() || n.Nlink == 1 {
-			return links
-		}
-	}
-	for _, k := range vw.AllKeys(schema.Key(schema.PrefixLink, uint64(n.Ino))) {
-		if len(k) > schema.LinkKeyPrefix {
-			links = append(links, cfs.Link{Dir: schema.InoAt(k, 9), Name: string(k[schema.LinkKeyPrefix:])})
-		}
-	}
-	return links
 }

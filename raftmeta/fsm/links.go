@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"iter"
 	"slices"
 	"strings"
 
@@ -16,7 +17,31 @@ import (
 const (
 	// linkBatch is the number of older entries that one OpReap converts.
 	linkBatch = 512
+	// linkPage is the number of an inode's link rows that are read at a time.
+	linkPage = 32
 )
+
+// names yields the directory and the name of each link of an inode.
+func (vw *view) names(n *schema.Inode) iter.Seq[cfs.Link] {
+	return func(yield func(cfs.Link) bool) {
+		if n.Link.Dir != 0 && (!yield(n.Link) || n.IsDir() || n.Nlink == 1) {
+			return
+		}
+		prefix := schema.Key(schema.PrefixLink, uint64(n.Ino))
+		for from := prefix; ; {
+			keys, all := vw.FirstKeys(from, schema.After(prefix), linkPage)
+			for _, k := range keys {
+				if len(k) > schema.LinkKeyPrefix && !yield(cfs.Link{Dir: schema.InoAt(k, 9), Name: string(k[schema.LinkKeyPrefix:])}) {
+					return
+				}
+			}
+			if all {
+				return
+			}
+			from = append(keys[len(keys)-1], 0)
+		}
+	}
+}
 
 // addLink records a name that n.Nlink already counts. The caller stores the inode, as after
 // removeLink and moveLink.

@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"slices"
+
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
@@ -121,7 +123,7 @@ func (t *tx) acquireFile(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if _, open := t.Get(schema.SessionKey(n.Owner)); open && n.Owner != t.sess {
 		return cfs.KindOK
 	}
-	links := t.allLinks(n)
+	links := slices.Collect(t.names(n))
 	for _, l := range links {
 		if dir, ok := t.inode(l.Dir); !ok || dir.Owner != t.sess && t.owner(&dir.Attr) != 0 {
 			return cfs.KindOK

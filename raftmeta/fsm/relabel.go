@@ -12,7 +12,7 @@ import (
 // of its directory. A queue holds the directories that are left, each with the name to resume at.
 // Meanwhile names may move between the two volumes, and whatever moves is relabelled at once.
 const (
-	// relabelBatch is the number of entries and directories that one command visits.
+	// relabelBatch is the number of names and directories after which a command stops.
 	relabelBatch = 512
 )
 
@@ -53,8 +53,9 @@ func (t *tx) relabelNext() {
 	}
 }
 
-// relabelDir visits up to limit entries of a queued directory, and returns how many.
-func (t *tx) relabelDir(i cfs.Ino, limit int) int {
+// relabelDir visits entries of a queued directory until it has read limit names, and returns how
+// many it read.
+func (t *tx) relabelDir(i cfs.Ino, limit int) (read int) {
 	from, _ := txn.Load(&t.View, schema.WalkKey(i), schema.DecodeBytes)
 	t.del(schema.WalkKey(i))
 	dir, ok := t.inode(i)
@@ -66,28 +67,44 @@ func (t *tx) relabelDir(i cfs.Ino, limit int) int {
 		t.set(schema.WalkKey(i), schema.EncodeBytes(next[9:]))
 	}
 	for _, e := range entries {
-		if n, ok := t.inode(e.ino); !ok {
+		if read >= limit {
+			t.set(schema.WalkKey(i), schema.EncodeBytes([]byte(e.name)))
+			break
+		}
+		n, ok := t.inode(e.ino)
+		if !ok {
 			t.Corrupt(schema.InodeKey(e.ino))
-		} else if t.staysOutside(n, dir.Volume) {
+			break
+		}
+		outside, names := t.staysOutside(n, dir.Volume)
+		if read += max(names, 1); outside {
 			n.IsShared = true
-			t.putInode(n)
-		} else if t.relabel(n, dir.Volume) {
+		}
+		if outside || t.relabel(n, dir.Volume) {
 			t.putInode(n)
 		}
 	}
-	return len(entries)
+	return read
 }
 
 // staysOutside reports whether a file has a name outside a new volume, and must not enter it. The
 // other site may have granted the volume, and could not see that name when it checked for such
-// files.
-func (t *tx) staysOutside(n *schema.Inode, to cfs.VolumeID) bool {
+// files. It also returns the number of names that it read.
+func (t *tx) staysOutside(n *schema.Inode, to cfs.VolumeID) (outside bool, read int) {
 	if n.IsDir() || n.Nlink < 2 || n.Volume == to || !t.features().policyEpoch.Shared() {
-		return false
+		return false, 0
 	}
 	v := t.volume(to)
 	root, ok := t.inode(v.Root)
-	return ok && v.State == cfs.VolumeConverting && slices.ContainsFunc(t.linkDirs(n), func(dir cfs.Ino) bool { return t.within(dir, root, cfs.Exists) != cfs.Exists })
+	if !ok || v.State != cfs.VolumeConverting {
+		return false, 0
+	}
+	for l := range t.names(n) {
+		if read++; t.within(l.Dir, root, cfs.Exists) != cfs.Exists {
+			return true, read
+		}
+	}
+	return false, read
 }
 
 func (t *tx) finishRelabelling(id cfs.VolumeID) {
@@ -175,29 +192,24 @@ func (t *tx) moved(n *schema.Inode, from cfs.VolumeID, to *schema.Inode) {
 // maxLinkLooks bounds the names of a file that are examined for their volumes.
 const maxLinkLooks = 16
 
-// linkDirs returns the directories of n's names. It may omit some.
-func (t *tx) linkDirs(n *schema.Inode) (dirs []cfs.Ino) {
-	if n.Link.Dir != 0 {
-		dirs = append(dirs, n.Link.Dir)
+// linkVolumes returns the volumes of the directories of n's names, up to the first that is stop. It
+// may omit some.
+func (t *tx) linkVolumes(n *schema.Inode, stop cfs.VolumeID) (ids []cfs.VolumeID) {
+	visit := func(i cfs.Ino) (found bool) {
+		dir, ok := t.inode(i)
+		if ok {
+			ids = append(ids, dir.Volume)
+		}
+		return ok && dir.Volume == stop
+	}
+	if n.Link.Dir != 0 && visit(n.Link.Dir) {
+		return ids
 	}
 	prefix := schema.Key(schema.PrefixLink, uint64(n.Ino))
 	keys, _ := t.FirstKeys(prefix, schema.After(prefix), maxLinkLooks)
 	for _, k := range keys {
-		if len(k) > schema.LinkKeyPrefix {
-			dirs = append(dirs, schema.InoAt(k, 9))
-		}
-	}
-	return dirs
-}
-
-// linkVolumes returns the volumes of the directories of n's names, up to the first that is stop. It
-// may omit some.
-func (t *tx) linkVolumes(n *schema.Inode, stop cfs.VolumeID) (ids []cfs.VolumeID) {
-	for _, i := range t.linkDirs(n) {
-		if dir, ok := t.inode(i); ok {
-			if ids = append(ids, dir.Volume); dir.Volume == stop {
-				break
-			}
+		if len(k) <= schema.LinkKeyPrefix || visit(schema.InoAt(k, 9)) {
+			break
 		}
 	}
 	return ids

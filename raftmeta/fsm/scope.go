@@ -95,7 +95,7 @@ func (s *Scope) resolvePast(i cfs.Ino) (*schema.Inode, cfs.GrantMode) {
 	}
 	links := []cfs.Link{{Dir: n.Ino}}
 	if !n.IsDir() {
-		links = then.allLinks(n)
+		links = slices.Collect(then.names(n))
 	}
 	for _, l := range links[:min(len(links), maxLinkLooks)] {
 		for _, dir := range then.ancestry(l.Dir, snap.Dir, snap.ID) {

@@ -206,6 +206,32 @@ func TestGrantOmitsAFileThatWasLinkedMeanwhile(t *testing.T) {
 	}
 }
 
+// The name outside comes last, after more than one command can read.
+func TestGrantOmitsAFileWithManyNames(t *testing.T) {
+	a, b := sharingPair(t)
+	a.sh("mkdir d; mkdir private; write d/leaves x; write d/own x")
+	for i := range 600 {
+		a.sh(fmt.Sprintf("ln d/own d/own%d", i))
+		if i < 40 {
+			a.sh(fmt.Sprintf("ln d/leaves d/leaves%d", i))
+		}
+	}
+	a.sh("write d/plain x")
+	drain(a, b)
+	a.sh("mkvolume d")
+	a.reap()
+	a.grant("g", rw, a.ino("d"))
+	b.sh("ln d/leaves private/link")
+	drain(a, b)
+	b.reap()
+	drain(a, b)
+	for path, want := range map[string]cfs.GrantMode{"d/leaves": cfs.GrantNone, "d/own": rw, "d/plain": rw} {
+		if got := b.access("g", b.ino(path)); got != want {
+			t.Errorf("the grant allows %d for %s, want %d", got, path, want)
+		}
+	}
+}
+
 func TestSwitchTakesTheNarrowerPolicies(t *testing.T) {
 	a, b := newPair(t)
 	a.ids, b.ids = swapIDs{}, swapIDs{}
