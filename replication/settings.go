@@ -10,7 +10,7 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/replication/internal/idmap"
 	"github.com/claudefs/claudefs/replication/internal/link"
-	"github.com/claudefs/claudefs/replication/internal/stream"
+	"github.com/claudefs/claudefs/replication/internal/localsite"
 )
 
 // maxIDMapBytes bounds the canonical form of an ID map, and leaves room for the other settings.
@@ -36,7 +36,7 @@ func (s *settings) needsLink() bool {
 func (s *settings) clearIDMap() { s.IDMap, s.ids, s.idHash = nil, nil, "" }
 
 // translator returns the map from the peer's IDs to this site's, or nil for the identity.
-func (s *settings) translator() stream.IDMap {
+func (s *settings) translator() localsite.IDMap {
 	if s.ids == nil {
 		return nil
 	}

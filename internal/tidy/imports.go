@@ -46,7 +46,8 @@ var importTable = []row{
 	{"replication/internal/relay", []string{"internal/printable", "internal/chanlock", "cfs"}, "the protocol that a site and the conduit share"},
 	{"replication/internal/spans", nil, "a data structure"},
 	{"replication/internal/merge", []string{"replication/internal/spans", "raftmeta/fsm", "internal/repl", "perm", "cfs"}, "the planner is a pure function of two states"},
-	{"replication/internal/stream", []string{"replication/internal/merge", "replication/internal/spans", "client", "raftmeta/fsm", "internal/repl", "perm", "cfs"}, "the source and the applier know neither Raft nor the transport"},
+	{"replication/internal/localsite", []string{"raftmeta/fsm", "cfs"}, "the interfaces that the stream and the policy merger share"},
+	{"replication/internal/stream", []string{"replication/internal/localsite", "replication/internal/merge", "replication/internal/spans", "client", "raftmeta/fsm", "internal/repl", "perm", "cfs"}, "the source and the applier know neither Raft nor the transport"},
 	{"mgmt", []string{"admin", "internal/healthcheck", "internal/queryproto", "perm", "wire", "internal/durable", "internal/hostport", "internal/notify", "internal/printable", "internal/units", "internal/version", "cfs"}, "management uses the cluster through admin alone, so the file system never depends on it"},
 	{"bpf", []string{"internal/latency", "cfs"}, "observation stands beside what it observes"},
 

@@ -9,7 +9,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/notify"
 	"github.com/claudefs/claudefs/internal/repl"
-	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/replication/internal/localsite"
 )
 
 const (
@@ -20,25 +20,12 @@ const (
 	localSpacing = 20 * time.Millisecond
 )
 
-// State is the replicated state of the local site; see stream.State.
-type State interface {
-	View(fn func(fsm.Reader) error) error
-	Changed() <-chan struct{}
-	Propose(ctx context.Context, op cfs.Op) (cfs.Kind, error)
-}
-
-// IDMap translates the peer's user and group IDs to this site's.
-type IDMap interface {
-	UID(peer uint32) uint32
-	GID(peer uint32) uint32
-}
-
 // Config connects a Merger to its site, for one pairing. Only IDs may be nil.
 type Config struct {
 	Pairing    uint64
 	Site, Peer string // their names
-	State      State
-	IDs        IDMap
+	State      localsite.State
+	IDs        localsite.IDMap
 	Log        *slog.Logger
 	// Fetch sends an encoded Request to the peer. It must fail while replication is paused, unless the
 	// sites keep separate policies.

@@ -8,18 +8,8 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/replication/internal/localsite"
 )
-
-// State is the replicated state of the local site.
-type State interface {
-	// View calls fn with a consistent view. It includes every command that Submit has returned from.
-	View(fn func(fsm.Reader) error) error
-	// Changed returns a channel that is closed when the next log entry has been applied.
-	Changed() <-chan struct{}
-	// Propose executes an operation of the leader, and returns the state machine's verdict.
-	Propose(ctx context.Context, op cfs.Op) (cfs.Kind, error)
-}
 
 // Cluster is a session with the local site. *client.Raw implements it.
 type Cluster interface {
@@ -33,25 +23,19 @@ type Peer interface {
 	Call(ctx context.Context, bulk bool, request []byte) (response []byte, err error)
 }
 
-// IDMap translates the peer's user and group IDs to this site's.
-type IDMap interface {
-	UID(peer uint32) uint32
-	GID(peer uint32) uint32
-}
-
 // Config connects a Source or an Applier to its site. Both are for one pairing, and stop working
 // when it ends. They read the other settings from the state.
 type Config struct {
 	Pairing uint64
-	State   State
+	State   localsite.State
 	Cluster Cluster
 	Log     *slog.Logger     // nil discards
 	Now     func() time.Time // nil for time.Now
 
 	// Only an Applier uses these.
 	Peer    Peer
-	IDs     IDMap       // nil keeps IDs as they are
-	Observe func(Event) // may be nil; must not block
+	IDs     localsite.IDMap // nil keeps IDs as they are
+	Observe func(Event)     // may be nil; must not block
 	// PeerGrants returns the modes with which the peer's grants list a directory. It may be nil.
 	PeerGrants func(dir cfs.Ino) map[string]cfs.GrantMode
 }

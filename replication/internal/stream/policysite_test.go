@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/replication/internal/localsite"
 	"github.com/claudefs/claudefs/replication/internal/policy"
 )
 
@@ -117,7 +118,7 @@ func userQuotaOp(dir cfs.Ino, uid uint32, bytes uint64) cfs.Op {
 }
 
 // policies describes all quotas and grants. ids translates the IDs, if it is not nil.
-func (s *testSite) policies(ids IDMap) string {
+func (s *testSite) policies(ids localsite.IDMap) string {
 	r := s.replica()
 	keys, next := r.Policies().Keys(nil, 1<<20)
 	if next != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/kv"
+	"github.com/claudefs/claudefs/replication/internal/localsite"
 	"github.com/claudefs/claudefs/replication/internal/policy"
 )
 
@@ -30,7 +31,7 @@ type testSite struct {
 	t      testing.TB
 	number uint8
 	peer   *testSite
-	ids    IDMap
+	ids    localsite.IDMap
 
 	// Hooks, which may be nil. An error fails the call.
 	beforeCommand func(ops []cfs.Op) error
@@ -466,7 +467,7 @@ func (s *testSite) files(root cfs.Ino) map[string]string {
 
 // dump describes everything that must be equal at both sites. ids translates the IDs, if it is not
 // nil.
-func (s *testSite) dump(ids IDMap) string {
+func (s *testSite) dump(ids localsite.IDMap) string {
 	var out strings.Builder
 	translator := &Applier{site: site{Config: Config{IDs: ids}}}
 	describe := func(path string, _ repl.Place, a *cfs.Attr) {
