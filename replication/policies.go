@@ -135,32 +135,43 @@ func (l *leader) serveMarked(ctx context.Context, request []byte) (_ []byte, err
 	return repl.Encode(m), nil
 }
 
-// callSource sends a request that does not read file data to the peer's source. It holds the
-// response back until this site's grants allow no more than the peer's did then. Unless resumes is
-// set, this site may have discarded changes since the last round, and needs another.
-func (p *policies) callSource(ctx context.Context, request []byte, resumes bool) (_ []byte, err error) {
-	m, peer := &marked{}, p.l.observed.peerReport()
-	isMarked := peer != nil && peer.level >= cfs.LevelSharedPolicies
-	if !isMarked {
-		m.response, err = p.l.call(ctx, callStream, request)
-	} else if b, callErr := p.l.call(ctx, callStreamMarked, request); callErr != nil {
-		err = callErr
-	} else {
-		err = repl.Decode(b, m)
+// callMarked sends a request to the peer's source. It returns the response and the state of the
+// peer's policies. The state is nil if the peer's feature level is too low to report it.
+func (l *leader) callMarked(ctx context.Context, request []byte) ([]byte, *repl.PolicyState, error) {
+	if peer := l.observed.peerReport(); peer == nil || peer.level < cfs.LevelSharedPolicies {
+		response, err := l.call(ctx, callStream, request)
+		return response, nil, err
 	}
-	switch {
-	case err != nil || !max(m.state.Epoch, p.l.stored.Load().Policies).Shared():
-		return m.response, err
-	case isMarked && resumes:
-		err = p.Await(ctx, m.state)
-	default:
+	b, err := l.call(ctx, callStreamMarked, request)
+	if err != nil {
+		return nil, nil, err
+	}
+	var m marked
+	if err := repl.Decode(b, &m); err != nil {
+		return nil, nil, err
+	}
+	return m.response, &m.state, nil
+}
+
+// narrow returns when this site's grants allow no more than the peer's did in a state, or at once
+// if the sites keep separate policies. It waits for a new round if peer is nil or force is set.
+func (p *policies) narrow(ctx context.Context, peer *repl.PolicyState, force bool) (err error) {
+	epoch := p.l.stored.Load().Policies
+	if peer != nil {
+		epoch = max(epoch, peer.Epoch)
+	}
+	if !epoch.Shared() {
+		return nil
+	}
+	if peer == nil || force {
 		_, err = p.Sync(ctx)
+	} else {
+		err = p.Await(ctx, *peer)
 	}
-	// A site that was restored to a lower level still needs the files.
-	if err != nil && !errors.Is(err, cfs.Unsupported) {
-		return nil, err
+	if errors.Is(err, cfs.Unsupported) {
+		return nil // A site that was restored to a lower level still needs the files.
 	}
-	return m.response, nil
+	return err
 }
 
 // settled is the result of settle.

@@ -30,7 +30,7 @@ type streams struct {
 	done     chan struct{}
 	ready    chan struct{} // closed when source is set
 	source   *stream.Source
-	resumes  atomic.Bool // a call has succeeded
+	narrowed atomic.Bool // callSource has succeeded
 }
 
 func (l *leader) startStreams(s *settings) *streams {
@@ -108,12 +108,27 @@ func (t *streams) Call(ctx context.Context, bulk bool, request []byte) (response
 	if bulk {
 		response, err = t.l.call(ctx, callStreamBulk, request)
 	} else {
-		if response, err = t.policies.callSource(ctx, request, t.resumes.Load()); err == nil {
-			t.resumes.Store(true)
-		}
+		response, err = t.callSource(ctx, request)
 	}
 	t.l.received.add(len(response))
 	return response, err
+}
+
+// callSource sends a request that does not read file data. It holds the response back until this
+// site's grants allow no more than the peer's did when it responded.
+func (t *streams) callSource(ctx context.Context, request []byte) ([]byte, error) {
+	// The streams restart when this site discards its changes. The peer's state does not show that,
+	// so the first call cannot rely on an earlier round.
+	first := !t.narrowed.Load()
+	response, state, err := t.l.callMarked(ctx, request)
+	if err != nil {
+		return nil, err
+	}
+	if err := t.policies.narrow(ctx, state, first); err != nil {
+		return nil, err
+	}
+	t.narrowed.Store(true)
+	return response, nil
 }
 
 func (l *leader) awaitPeer(ctx context.Context) error {

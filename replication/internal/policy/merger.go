@@ -88,19 +88,25 @@ func (m *Merger) Run(ctx context.Context) {
 // Step executes one round, if there is work for it. It fetches if fetch is set or Sync has been
 // called. Calls must not overlap, with each other or with Run.
 func (m *Merger) Step(ctx context.Context, fetch bool) {
+	why := onChange
 	m.mu.Lock()
 	asked := m.asked
-	wanted := asked > m.served
+	if asked > m.served {
+		why = onRequest
+	} else if fetch {
+		why = onTimer
+	}
 	m.mu.Unlock()
-	ran, fetched, err := m.run(ctx, wanted, fetch)
-	if !ran {
+	res := m.run(ctx, why)
+	if res.skipped {
 		return
 	}
 	m.publish(func() {
-		if m.served, m.summary = asked, m.round.summary; wanted {
-			m.err = err
+		m.summary = m.round.summary
+		if why == onRequest {
+			m.served, m.err = asked, res.err
 		}
-		if fetched && err == nil {
+		if res.current {
 			m.merged = m.theirs.state
 		}
 	})

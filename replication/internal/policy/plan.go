@@ -68,36 +68,16 @@ func (p *planner) arrived(read repl.PolicyState) bool {
 	return in.Stream == read.Stream && in.Sync == nil && in.Position >= read.Position && len(p.local.SetAside(0, 1)) == 0
 }
 
+// grant plans a grant. It loses access at once, but gains access only when the stream has reached
+// the state in which the peer's value was read.
 func (p *planner) grant(k repl.PolicyKey) change {
-	mine, e := p.policies.Get(k), p.peer.get(k)
-	c, theirs := change{was: mine, now: mine, stored: p.policies.Grant(k.Grant)}, &e.Policy
-	// The interim value allows nothing that this site does not allow already.
-	x := intersection{roots: p.policies.Roots, prefer: func(g repl.GrantPath) bool {
-		return slices.ContainsFunc(mine.Paths, func(own repl.GrantPath) bool { return own.Root == g.Root && own.Path == g.Path })
-	}}
-	interim := mine
-	switch winner := order(&mine, theirs, p.state.Doubt != 0, e.read.Doubt != 0); {
-	case p.state.Outdated && theirs.Unset() && !mine.Removed:
-		c.now = repl.Policy{PolicyKey: k, Version: mine.Version, Since: mine.Version, Removed: true}
-		interim, c.conflict = c.now, true
-	case winner == mineWins, e.read.Outdated && mine.Unset() && !theirs.Removed:
-	case winner == theirsWins:
-		c.now, interim = *theirs, x.of(&mine, theirs)
-		c.now.Since = interim.Since
-	default:
-		if c.conflict, x.twins = !mine.SameValue(theirs), true; !c.conflict {
-			both := joined(&mine, theirs)
-			c.now.Version, c.now.Since = both.Version, both.Since
-			break
-		}
-		interim = x.of(&mine, theirs)
-		x.prefer = func(g repl.GrantPath) bool { return p.local.Path(g.Root) == g.Path }
-		c.now = x.of(&mine, theirs)
-	}
-	// Which of two directories has a path is known only when both have arrived.
-	if c.waits = (!interim.SameValue(&c.now) || c.conflict && !c.now.Removed) && !p.arrived(e.read); c.waits {
-		c.now, c.conflict = interim, false
-		c.now.Version = mine.Version
+	mine, theirs := p.policies.Get(k), p.peer.get(k)
+	c := change{was: mine, stored: p.policies.Grant(k.Grant)}
+	if m := p.mergeGrant(&mine, &theirs); m.needsStream() && !p.arrived(theirs.read) {
+		c.now, c.waits = m.interim, true
+		c.now.Version = mine.Version // The peer's version is not merged yet.
+	} else {
+		c.now, c.conflict = m.final, m.conflict
 	}
 	// A removal cuts off the clients here too, even if the name is in use again.
 	c.drop = c.stored != nil && (c.now.Removed || c.now.Since != mine.Since)
@@ -106,6 +86,60 @@ func (p *planner) grant(k repl.PolicyKey) change {
 	}
 	return c
 }
+
+// mergedGrant is the result of merging the two sites' values of a grant.
+type mergedGrant struct {
+	// interim applies until the stream has arrived. It allows nothing that this site does not allow
+	// already.
+	interim  repl.Policy
+	final    repl.Policy
+	conflict bool // see change
+}
+
+// needsStream reports whether the final value must wait for the stream. A conflict must, because
+// which of two directories has a path is known only when both have arrived.
+func (m *mergedGrant) needsStream() bool {
+	return !m.interim.SameValue(&m.final) || m.conflict && !m.final.Removed
+}
+
+// mergeGrant decides between this site's value of a grant and the peer's.
+func (p *planner) mergeGrant(mine *repl.Policy, theirs *entry) mergedGrant {
+	// A grant that only an outdated site has was discarded or removed; see repl.PolicyState.
+	if p.state.Outdated && theirs.Unset() && !mine.Removed {
+		removed := repl.Policy{PolicyKey: mine.PolicyKey, Version: mine.Version, Since: mine.Version, Removed: true}
+		return mergedGrant{interim: removed, final: removed, conflict: true}
+	}
+	m := mergedGrant{interim: *mine, final: *mine}
+	if theirs.read.Outdated && mine.Unset() && !theirs.Removed {
+		return m
+	}
+	x := intersection{roots: p.policies.Roots, prefer: listedIn(mine)}
+	switch winner := order(mine, &theirs.Policy, p.state.Doubt != 0, theirs.read.Doubt != 0); {
+	case winner == mineWins:
+	case winner == theirsWins:
+		m.interim, m.final = x.of(mine, &theirs.Policy), theirs.Policy
+		m.final.Since = m.interim.Since
+	case mine.SameValue(&theirs.Policy):
+		both := joined(mine, &theirs.Policy)
+		m.final.Version, m.final.Since = both.Version, both.Since
+	default:
+		m.conflict, x.twins = true, true
+		m.interim = x.of(mine, &theirs.Policy)
+		x.prefer = p.isAtPath
+		m.final = x.of(mine, &theirs.Policy)
+	}
+	return m
+}
+
+// listedIn returns a predicate that reports whether a grant has an entry, in any mode.
+func listedIn(grant *repl.Policy) func(repl.GrantPath) bool {
+	return func(g repl.GrantPath) bool {
+		return slices.ContainsFunc(grant.Paths, func(own repl.GrantPath) bool { return own.Root == g.Root && own.Path == g.Path })
+	}
+}
+
+// isAtPath reports whether an entry's directory has the entry's path at this site.
+func (p *planner) isAtPath(g repl.GrantPath) bool { return p.local.Path(g.Root) == g.Path }
 
 // bind sets change.next, unless the stored grant has the new value and the right volumes.
 func (p *planner) bind(c *change) {

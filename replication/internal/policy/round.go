@@ -65,33 +65,76 @@ func (r *round) view(fn func(*planner)) error {
 	})
 }
 
-// run executes a round, if a caller wants one, the sites share policies, or this one is in doubt.
-// It fetches if it is wanted or due.
-func (r *round) run(ctx context.Context, wanted, due bool) (ran, fetched bool, err error) {
-	var state repl.PolicyState
-	var level cfs.Level
-	err = r.view(func(p *planner) { state, level = p.state, p.local.Level() })
-	if r.epoch = state.Epoch; err == nil && level < cfs.LevelSharedPolicies {
-		err = ErrLevel(r.Site, level)
-	}
-	switch fetched = wanted || due; {
-	case err != nil:
+// trigger is the reason to start a round.
+type trigger uint8
+
+const (
+	onChange  trigger = iota // this site's state has changed; the round does not fetch
+	onTimer                  // fetchEvery has passed
+	onRequest                // a caller waits in Sync
+)
+
+// result is how a round has ended.
+type result struct {
+	skipped bool  // there was no work
+	current bool  // the round has fetched and merged the peer's present policies
+	err     error // for the callers of Sync
+}
+
+// run executes a round: it fetches the peer's changes, merges the keys that have changed, and ends
+// this site's doubt.
+func (r *round) run(ctx context.Context, why trigger) result {
+	doubt, needed, err := r.begin(why)
+	if err != nil {
 		r.summary.Problem = err
-		return true, false, err
-	case !wanted && !r.epoch.Shared() && state.Doubt == 0, !fetched && state.Changes == r.mine.state.Changes && len(r.waiting) == 0:
-		return false, false, nil
-	case fetched:
+		return result{err: err}
+	}
+	if !needed {
+		return result{skipped: true}
+	}
+	if why != onChange {
 		r.fetchErr, r.storeErr = r.fetch(ctx), nil
 		maps.Copy(r.dirty, r.differing) // Those that could not be stored get another attempt.
 	}
-	if r.summary.Compared {
+	fetched := why != onChange && r.fetchErr == nil
+	if r.summary.Compared { // Otherwise the copy of the peer's policies is incomplete.
 		err = r.merge(ctx)
 	}
-	if fetched = fetched && r.fetchErr == nil; err == nil && fetched && state.Doubt != 0 && r.storeErr == nil {
-		err = r.update(ctx, 0, nil, state.Doubt)
+	if doubt != 0 && fetched && err == nil && r.storeErr == nil {
+		err = r.endDoubt(ctx, doubt)
 	}
 	r.summary.Problem = cmp.Or(r.fetchErr, err, r.storeErr)
-	return true, fetched, cmp.Or(err, r.fetchErr)
+	return result{current: fetched && err == nil, err: cmp.Or(err, r.fetchErr)}
+}
+
+// begin reads this site's epoch. It returns the site's doubt, and whether a round is needed.
+func (r *round) begin(why trigger) (doubt uint64, needed bool, err error) {
+	var state repl.PolicyState
+	var level cfs.Level
+	err = r.view(func(p *planner) { state, level, needed = p.state, p.local.Level(), r.needed(p, why) })
+	r.epoch = state.Epoch
+	if err == nil && level < cfs.LevelSharedPolicies {
+		err = ErrLevel(r.Site, level)
+	}
+	return state.Doubt, needed, err
+}
+
+// needed reports whether a round may have work.
+func (r *round) needed(p *planner, why trigger) bool {
+	switch {
+	case why == onRequest:
+		return true
+	case !p.state.Epoch.Shared() && p.state.Doubt == 0: // Separate policies are compared on request.
+		return false
+	case why == onTimer:
+		return true
+	}
+	return p.state.Changes != r.mine.state.Changes || len(r.waiting) > 0
+}
+
+// endDoubt records that this site has merged all of the peer's policies since a doubt began.
+func (r *round) endDoubt(ctx context.Context, doubt uint64) error {
+	return r.update(ctx, 0, nil, doubt)
 }
 
 // ErrLevel returns the error for a site that cannot compare or share policies.
