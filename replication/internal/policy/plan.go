@@ -69,7 +69,7 @@ func (p *planner) arrived(read repl.PolicyState) bool {
 }
 
 // grant plans a grant. It loses access at once, but gains access only when the stream has reached
-// the state in which the peer's value was read.
+// the state in which the peer's value was read. grantInputs must cover everything that it reads.
 func (p *planner) grant(k repl.PolicyKey) change {
 	mine, theirs := p.policies.Get(k), p.peer.get(k)
 	c := change{was: mine, stored: p.policies.Grant(k.Grant)}

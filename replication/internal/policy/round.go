@@ -19,24 +19,6 @@ const (
 	maxAttempts = 4
 )
 
-type keySet map[repl.PolicyKey]bool
-
-func (s keySet) sorted() []repl.PolicyKey {
-	return slices.SortedFunc(maps.Keys(s), repl.PolicyKey.Compare)
-}
-
-func (s keySet) add(keys ...repl.PolicyKey) {
-	for _, k := range keys {
-		s[k] = true
-	}
-}
-
-func (s keySet) set(k repl.PolicyKey, member bool) {
-	if delete(s, k); member {
-		s[k] = true
-	}
-}
-
 // round is the state that one round leaves to the next. Apart from peer, one goroutine uses it.
 type round struct {
 	Config
@@ -49,6 +31,9 @@ type round struct {
 	dirty     keySet // have changed at either site
 	waiting   keySet // for another attempt; see change.waits
 	differing keySet
+	shown     []repl.PolicyKey // the first maxDifferences of differing
+	// inputs are those of the waiting grants. It is nil if the last merge has left other work.
+	inputs *grantInputs
 
 	summary            Summary
 	fetchErr, storeErr error
@@ -94,7 +79,9 @@ func (r *round) run(ctx context.Context, why trigger) result {
 	}
 	if why != onChange {
 		r.fetchErr, r.storeErr = r.fetch(ctx), nil
-		maps.Copy(r.dirty, r.differing) // Those that could not be stored get another attempt.
+		if r.merges() {
+			maps.Copy(r.dirty, r.differing) // Those that could not be stored get another attempt.
+		}
 	}
 	fetched := why != onChange && r.fetchErr == nil
 	if r.summary.Compared { // Otherwise the copy of the peer's policies is incomplete.
@@ -126,10 +113,10 @@ func (r *round) needed(p *planner, why trigger) bool {
 		return true
 	case !p.state.Epoch.Shared() && p.state.Doubt == 0: // Separate policies are compared on request.
 		return false
-	case why == onTimer:
+	case why == onTimer, p.state.Changes != r.mine.state.Changes:
 		return true
 	}
-	return p.state.Changes != r.mine.state.Changes || len(r.waiting) > 0
+	return len(r.waiting) > 0 && (r.inputs == nil || r.inputs.changed(p))
 }
 
 // endDoubt records that this site has merged all of the peer's policies since a doubt began.
@@ -192,8 +179,7 @@ func (r *round) take(p *page) {
 	}
 }
 
-// followOwn marks the keys that have changed at this site. A change of a volume concerns its owners
-// and its grants too.
+// followOwn marks the keys that have changed at this site.
 func (r *round) followOwn() error {
 	for last := false; !last; {
 		err := r.view(func(p *planner) {
@@ -211,88 +197,137 @@ func (r *round) followOwn() error {
 			return err
 		}
 	}
-	maps.Copy(r.dirty, r.waiting)
-	return r.view(func(p *planner) {
-		for _, k := range r.dirty.sorted() {
-			if k.IsVolume() {
-				r.dirty.add(slices.Concat(p.policies.KeysIn(k.Dir), r.peer.keysIn(k.Dir))...)
-				for name := range p.policies.GrantsOf(k.Dir) {
-					r.dirty.add(repl.PolicyKey{Grant: name})
-				}
-			}
-		}
-	})
+	return nil
 }
 
-// merge handles the dirty keys. It fails only if a grant may still allow too much.
-func (r *round) merge(ctx context.Context) error {
-	err := r.followOwn()
-	keys := r.dirty.sorted()
-	for attempt := 1; err == nil && r.merges(); attempt++ {
-		if err = r.store(ctx, keys); !errors.Is(err, cfs.Conflict) || attempt == maxAttempts {
-			break
+// expandVolumes marks the owners and the grants of each volume that is marked.
+func (r *round) expandVolumes(p *planner) {
+	volumes := map[cfs.Ino]bool{}
+	for k := range r.dirty {
+		if k.IsVolume() {
+			volumes[k.Dir] = true
 		}
-		err = nil
 	}
-	if err != nil {
+	if len(volumes) == 0 {
+		return
+	}
+	for dir := range volumes {
+		r.dirty.add(slices.Concat(p.policies.KeysIn(dir), r.peer.keysIn(dir))...)
+		for name := range p.policies.GrantsOf(dir) {
+			r.dirty.add(repl.PolicyKey{Grant: name})
+		}
+	}
+	for k := range r.differing { // A removed volume no longer lists its owners.
+		if volumes[k.Dir] {
+			r.dirty.add(k)
+		}
+	}
+}
+
+// merge handles the keys that have changed or wait. It fails only if a grant may still allow too
+// much.
+func (r *round) merge(ctx context.Context) error {
+	r.inputs = nil
+	if err := r.followOwn(); err != nil {
 		return err
 	}
-	if clear(r.dirty); !r.merges() {
-		clear(r.waiting)
+	maps.Copy(r.dirty, r.waiting)
+	if err := r.view(r.expandVolumes); err != nil {
+		return err
 	}
-	return r.view(func(p *planner) {
-		for _, k := range keys {
-			r.differing.set(k, p.differs(k))
+	keys := r.dirty.sorted()
+	if !r.merges() {
+		clear(r.waiting)
+	} else if err := r.storeWithRetries(ctx, keys); err != nil {
+		return err
+	}
+	if err := r.view(func(p *planner) { r.compare(p, keys) }); err != nil {
+		return err
+	}
+	clear(r.dirty)
+	return nil
+}
+
+// compare records which of the keys differ between the sites, and updates the summary.
+func (r *round) compare(p *planner, keys []repl.PolicyKey) {
+	for _, k := range keys {
+		r.differing.set(k, p.differs(k))
+	}
+	if len(keys) > 0 {
+		r.shown = r.differing.first(maxDifferences)
+	}
+	r.summary.Waiting, r.summary.Differing, r.summary.Differences = len(r.waiting) > 0, len(r.differing), nil
+	for _, k := range r.shown {
+		r.summary.Differences = append(r.summary.Differences, p.describe(k, r.Site, r.Peer))
+	}
+}
+
+// storeWithRetries repeats store if an administrator has changed one of the keys meanwhile.
+func (r *round) storeWithRetries(ctx context.Context, keys []repl.PolicyKey) error {
+	for attempt := 1; ; attempt++ {
+		if err := r.store(ctx, keys); !errors.Is(err, cfs.Conflict) || attempt == maxAttempts {
+			return err
 		}
-		r.summary.Waiting, r.summary.Differing, r.summary.Differences = len(r.waiting) > 0, len(r.differing), nil
-		for _, k := range r.differing.sorted()[:min(len(r.differing), maxDifferences)] {
-			r.summary.Differences = append(r.summary.Differences, p.describe(k, r.Site, r.Peer))
-		}
-	})
+	}
 }
 
 // store plans and commits the changes of keys, which are in order.
 func (r *round) store(ctx context.Context, keys []repl.PolicyKey) error {
-	var grants, quotas []change
-	var stale bool
+	var b *batch
 	err := r.view(func(p *planner) {
-		if stale = p.state.Epoch != r.epoch; stale {
-			return
-		}
-		for _, k := range keys {
-			var c change
-			if k.Dir == 0 {
-				c = p.grant(k)
-			} else {
-				c = p.quota(k)
-			}
-			switch r.waiting.set(k, c.waits); {
-			case c.was.Same(&c.now) && c.next == nil:
-				continue
-			case k.Dir == 0:
-				grants = append(grants, c)
-			default:
-				quotas = append(quotas, c)
-			}
-			if c.conflict {
-				r.Log.Warn("the sites have changed a policy concurrently; the narrower value wins", "policy", p.describe(k, r.Site, r.Peer))
-			}
+		if p.state.Epoch == r.epoch {
+			b = r.plan(p, keys)
 		}
 	})
-	if err == nil && stale {
-		err = cfs.Errorf("", cfs.Unavailable, "the sites have just switched their policies")
+	if err != nil {
+		return err
 	}
-	for i := 0; err == nil && i < len(grants); i++ {
-		err = r.storeGrant(ctx, &grants[i])
+	if b == nil {
+		return cfs.Errorf("", cfs.Unavailable, "the sites have just switched their policies")
 	}
-	if err == nil {
-		r.storeQuotas(ctx, quotas)
+	for i := range b.grants {
+		if err := r.storeGrant(ctx, &b.grants[i]); err != nil {
+			return err
+		}
 	}
-	return err
+	if r.storeQuotas(ctx, b.quotas) {
+		r.inputs = b.inputs
+	}
+	return nil
 }
 
-// storeQuotas leaves the changes that fail to the next round.
-func (r *round) storeQuotas(ctx context.Context, changes []change) {
+// batch holds the changes that were planned in one view.
+type batch struct {
+	grants, quotas []change
+	inputs         *grantInputs // of the grants that wait
+}
+
+// plan returns the changes that keys need, and records which keys wait.
+func (r *round) plan(p *planner, keys []repl.PolicyKey) *batch {
+	b := &batch{inputs: newGrantInputs(p)}
+	for _, k := range keys {
+		plan, changes := p.quota, &b.quotas
+		if k.Dir == 0 {
+			plan, changes = p.grant, &b.grants
+		}
+		c := plan(k)
+		if r.waiting.set(k, c.waits); c.waits {
+			b.inputs.add(p, k)
+		}
+		if c.was.Same(&c.now) && c.next == nil {
+			continue
+		}
+		*changes = append(*changes, c)
+		if c.conflict {
+			r.Log.Warn("the sites have changed a policy concurrently; the narrower value wins", "policy", p.describe(k, r.Site, r.Peer))
+		}
+	}
+	return b
+}
+
+// storeQuotas reports whether it has stored all changes. It leaves the others to the next round.
+func (r *round) storeQuotas(ctx context.Context, changes []change) (stored bool) {
+	stored = true
 	var err error
 	for n := 0; len(changes) > 0; changes = changes[n:] {
 		dir := changes[0].now.Dir
@@ -304,9 +339,10 @@ func (r *round) storeQuotas(ctx context.Context, changes []change) {
 		}
 		for i := 0; err != nil && i < n; i++ {
 			r.waiting.add(changes[i].now.PolicyKey)
-			r.storeErr = err
+			r.storeErr, stored = err, false
 		}
 	}
+	return stored
 }
 
 func (r *round) storeGrant(ctx context.Context, c *change) error {

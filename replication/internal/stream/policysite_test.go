@@ -25,7 +25,7 @@ func sharePolicies(a, b *testSite) {
 // startMerger replaces the site's merger, as a change of leader does.
 func (s *testSite) startMerger() {
 	s.merger = policy.NewMerger(policy.Config{
-		Pairing: testPairing, Site: "here", Peer: "there", State: s, IDs: s.ids, Log: slog.New(slog.DiscardHandler),
+		Pairing: testPairing, Site: "here", Peer: "there", State: countingState{s}, IDs: s.ids, Log: slog.New(slog.DiscardHandler),
 		Fetch: func(_ context.Context, b []byte) ([]byte, error) {
 			var r policy.Request
 			if s.check(repl.Decode(b, &r)); r.Epoch > s.peer.replica().Config().Policies {

@@ -44,6 +44,8 @@ type testSite struct {
 	merger  *policy.Merger // nil unless the sites share policies
 	events  []Event
 
+	mergerReads int // rows that the merger has read
+
 	putting sync.Mutex // around beforePut and its put
 
 	mu       sync.Mutex
