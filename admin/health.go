@@ -117,7 +117,7 @@ func (v *survey) runChecks() Health {
 	h.checkLeader(v)
 	h.checkLoss(v)
 	h.checkGroups(v)
-	h.checkWrites(v.State)
+	h.checkWrites(v)
 	inOutage := h.checkOutages(v)
 	h.limit("nodes", func() { h.checkNodes(v, inOutage) })
 	h.limit("metadata replicas", func() { h.checkReplicas(v) })
@@ -245,19 +245,30 @@ func dataBytes(g *cfs.PG, use cfs.GroupUsage) uint64 {
 	return use.RawBytes / uint64(g.Geometry.Total()) * uint64(g.Geometry.K)
 }
 
-func isFull(s *conn.State) bool {
-	total := s.Reply.Statfs.GetTotalBytes()
-	return total > 0 && layout.Exhausted(s.Reply.Statfs.GetFreeBytes(), total)
+// isFull reports whether the cluster's space is exhausted. The free space of statfs includes what
+// record headers take, which writers cannot reserve.
+func (v *survey) isFull() bool {
+	var capacity, headers uint64
+	reports := deviceReports(v.servers)
+	for _, d := range v.Map.Devices {
+		if r := reports[d.ID]; r != nil && d.State != cfs.StateOut {
+			capacity, headers = capacity+d.Capacity, headers+r.Used-min(r.Live, r.Used)
+		}
+	}
+	total, free := v.Reply.Statfs.GetTotalBytes(), v.Reply.Statfs.GetFreeBytes()
+	taken := uint64(float64(total) * float64(headers) / float64(max(capacity, 1)))
+	return total > 0 && layout.Exhausted(free-min(free, taken), total)
 }
 
 // checkWrites reports why the cluster accepts no file data, if it does not.
-func (h *Health) checkWrites(s *conn.State) {
+func (h *Health) checkWrites(v *survey) {
+	s := v.State
 	total, free := s.Reply.Statfs.GetTotalBytes(), s.Reply.Statfs.GetFreeBytes()
 	switch reason := layout.Blocked(s.Map); {
 	case reason != "":
 		h.report(healthcheck.WritesBlocked, "writes blocked: %s", reason)
 		h.follows(losesDevices(s))
-	case isFull(s):
+	case v.isFull():
 		h.report(healthcheck.ClusterFull, "writes blocked: the cluster is full")
 	case !slices.ContainsFunc(s.Map.Groups, func(g cfs.PG) bool { return g.Writable }):
 		h.report(healthcheck.WritesBlocked, "writes blocked: no placement group is writable")
@@ -293,7 +304,7 @@ func (h *Health) checkMaintenance(m *cfs.Map) {
 
 // checkDevices reports the devices' states in the map. An empty device that is out is no problem.
 func (h *Health) checkDevices(v *survey) {
-	s, devices, reports := v.State, sortedDevices(v.Map), deviceReports(v.servers)
+	s, devices, reports, full := v.State, sortedDevices(v.Map), deviceReports(v.servers), v.isFull()
 	down, wait := action(healthcheck.DeviceDown), action(healthcheck.DataMoving)
 	for _, c := range []struct {
 		code      healthcheck.Code
@@ -312,7 +323,7 @@ func (h *Health) checkDevices(v *survey) {
 		explained := true
 		for _, d := range devices {
 			if c.applies(&d) {
-				ids, explained = append(ids, d.ID.String()), explained && v.explainsDevice(&d, reports[d.ID])
+				ids, explained = append(ids, d.ID.String()), explained && v.explainsDevice(&d, reports[d.ID], full)
 			}
 		}
 		switch more := len(ids) - maxNamedDevices; {

@@ -43,6 +43,26 @@ func TestDeviceFailures(t *testing.T) {
 	}
 }
 
+// Small shards have many record headers, so writes fail while statfs still shows 2 % as free.
+func TestRecordHeadersFillTheCluster(t *testing.T) {
+	const capacity, shards = 1500 << 30, 1470 << 30
+	id := cfs.MakeDeviceID(1, 0)
+	for headers, want := range map[uint64]bool{5 << 30: false, 30 << 30: true} {
+		v := &survey{
+			State: &conn.State{
+				Map:   &cfs.Map{Devices: []cfs.Device{{ID: id, State: cfs.StateUp, Capacity: capacity}}},
+				Reply: &wirepb.StatusReply{Statfs: &wirepb.Statfs{TotalBytes: 1000 << 30, FreeBytes: 20 << 30}},
+			},
+			servers: []conn.Inspection{{Reply: &wirepb.InspectReply{
+				Devices: []*wirepb.DeviceInfo{{Id: uint32(id), LiveBytes: shards, UsedBytes: shards + headers}},
+			}}},
+		}
+		if got := v.isFull(); got != want {
+			t.Errorf("with %d GiB of headers, full is %v", headers>>30, got)
+		}
+	}
+}
+
 func TestLostIndexConsumerIsOnlyAWarning(t *testing.T) {
 	for name, want := range map[string]HealthState{IndexConsumerPrefix + "host": Healthy, "backup": Degraded} {
 		h := Health{State: Healthy}

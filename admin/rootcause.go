@@ -100,9 +100,9 @@ func (v *survey) nodeFailed(id cfs.NodeID) bool {
 }
 
 // explainsDevice reports whether another reason accounts for the state of a device.
-func (v *survey) explainsDevice(d *cfs.Device, report *DeviceReport) bool {
+func (v *survey) explainsDevice(d *cfs.Device, report *DeviceReport, clusterFull bool) bool {
 	if d.State == cfs.StateUp {
-		return d.Full && isFull(v.State)
+		return d.Full && clusterFull
 	}
 	return v.nodeFailed(d.ID.Node()) || d.State != cfs.StateOut && report != nil && report.Failed
 }
