@@ -60,6 +60,20 @@ type Policy struct {
 	Ancestors []cfs.GrantAncestor
 }
 
+// Regain records that a site has added a directory to a grant after the grant had lost one. The
+// directory may have been outside the grant in between.
+type Regain struct {
+	Root  cfs.Ino
+	After Vector // the version of the last loss before that
+}
+
+// Code implements Message.
+func (x *Regain) Code(c *Codec) {
+	Uint(c, &x.Root)
+	Uint(c, &x.After[0])
+	Uint(c, &x.After[1])
+}
+
 // GrantPath is a cfs.GrantVolume without the volume's ID, which belongs to one site.
 type GrantPath struct {
 	Root cfs.Ino

@@ -152,6 +152,14 @@ func (ps *Policies) Get(k repl.PolicyKey) repl.Policy {
 	return p
 }
 
+// Regained returns the directories that this site has added to a grant after it had lost one.
+func (ps *Policies) Regained(k repl.PolicyKey) []repl.Regain {
+	if k.Dir != 0 {
+		return nil
+	}
+	return ps.version(ps.versionKey(k)).Regained
+}
+
 // Default returns the quota that applies where a policy's own is zero.
 func (ps *Policies) Default(k repl.PolicyKey) cfs.Quota {
 	if k.Kind == 0 || k.ID == 0 || k.ID == cfs.DefaultOwner {

@@ -31,9 +31,11 @@ func (pw policyWriter) list(change repl.Policy) {
 }
 
 func (pw policyWriter) setVersion(k repl.PolicyKey, version, since repl.Vector) {
-	pw.PutMessage(pw.reader().versionKey(k), &schema.PolicyVersion{
-		Pairing: pw.Counter(schema.Pairing), Epoch: pw.features().policyEpoch, Version: version, Since: since,
-	})
+	ps := pw.reader()
+	key := ps.versionKey(k)
+	row := ps.version(key)
+	row.Pairing, row.Epoch, row.Version, row.Since = pw.Counter(schema.Pairing), pw.features().policyEpoch, version, since
+	pw.PutMessage(key, &row)
 }
 
 // write records a change that this site has made. since is the version of an earlier removal, or
@@ -109,6 +111,7 @@ func (pw policyWriter) setGrant(op *cfs.Op) cfs.Kind {
 		pw.list(repl.Policy{PolicyKey: key})
 	} else {
 		pw.write(key, repl.Vector{}, next == nil)
+		pw.recordLosses(key.Grant, old, next)
 	}
 	for _, v := range cmp.Or(next, &cfs.Grant{}).Volumes {
 		switch n, exists := pw.inode(v.Root); {
@@ -122,6 +125,29 @@ func (pw policyWriter) setGrant(op *cfs.Op) cfs.Kind {
 		}
 	}
 	return cfs.KindOK
+}
+
+// recordLosses follows the write of a grant. The peer may read only a later value, and must still
+// learn that the grant had lost access before. old or next may be nil.
+func (pw policyWriter) recordLosses(name string, old, next *cfs.Grant) {
+	if !pw.features().policyEpoch.Shared() {
+		return
+	}
+	key := schema.GrantVersionKey(name)
+	row := pw.reader().version(key)
+	was, now := grantPolicy(cmp.Or(old, &cfs.Grant{})), grantPolicy(cmp.Or(next, &cfs.Grant{}))
+	row.Regained = slices.DeleteFunc(row.Regained, func(r repl.Regain) bool {
+		return was.Mode(r.Root) == cfs.GrantNone || now.Mode(r.Root) == cfs.GrantNone
+	})
+	for _, g := range now.Paths {
+		if was.Mode(g.Root) == cfs.GrantNone && row.Lost != (repl.Vector{}) {
+			row.Regained = append(row.Regained, repl.Regain{Root: g.Root, After: row.Lost})
+		}
+	}
+	if slices.ContainsFunc(was.Paths, func(g repl.GrantPath) bool { return now.Mode(g.Root) == cfs.GrantNone }) {
+		row.Lost = row.Version
+	}
+	pw.PutMessage(key, &row)
 }
 
 // doubt records that this site's versions may no longer show what its writes are based on.

@@ -166,6 +166,28 @@ func TestPoliciesKeepTheirOrderWithData(t *testing.T) {
 	})
 }
 
+func TestRegainedPathHidesWhatItHeldMeanwhile(t *testing.T) {
+	p := policyPlan()
+	p.Bandwidth = mib
+	eachPath(t, p, func(a, b *site) {
+		a.makeDirs("/home", "/shared")
+		team := grantOf("team", "/home", "/shared")
+		a.grant(team)
+		a.drain()
+		m := b.newTenant(b.tokenFor("team"))
+		a.backlog(func() {
+			a.setGrant(grantOf("team", "/home", ""))
+			a.putAt("/shared/secret", 100)
+			a.putAt("/between", mib)
+			a.removeAt("/shared/secret")
+			a.putAt("/shared/public", 100)
+			a.setGrant(team)
+		})
+		m.neverFinds(a.drain, "/shared/secret")
+		m.wantPaths("/home", "/shared", "/shared/public")
+	})
+}
+
 func TestRecreatedGrantCutsOffOldClients(t *testing.T) {
 	withPair(t, policyPlan(), func(ctx context.Context, a, b *site) {
 		team := grantOf("team", "/own", "")

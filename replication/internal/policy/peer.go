@@ -11,7 +11,7 @@ import (
 
 // entry is a policy of the peer, with this site's user and group IDs.
 type entry struct {
-	repl.Policy
+	record
 	read repl.PolicyState // in which the peer had it
 }
 

@@ -114,19 +114,20 @@ func (p *planner) mergeGrant(mine *repl.Policy, theirs *entry) mergedGrant {
 		return m
 	}
 	x := intersection{roots: p.policies.Roots, prefer: listedIn(mine)}
+	myPart, theirPart := newRecord(p.policies, *mine).uninterrupted(theirs.Version), theirs.uninterrupted(mine.Version)
 	switch winner := order(mine, &theirs.Policy, p.state.Doubt != 0, theirs.read.Doubt != 0); {
 	case winner == mineWins:
 	case winner == theirsWins:
-		m.interim, m.final = x.of(mine, &theirs.Policy), theirs.Policy
+		m.interim, m.final = x.of(mine, theirPart), theirs.Policy
 		m.final.Since = m.interim.Since
-	case mine.SameValue(&theirs.Policy):
+	case mine.SameValue(myPart) && mine.SameValue(theirPart) && mine.SameValue(&theirs.Policy):
 		both := joined(mine, &theirs.Policy)
 		m.final.Version, m.final.Since = both.Version, both.Since
 	default:
 		m.conflict, x.twins = true, true
-		m.interim = x.of(mine, &theirs.Policy)
+		m.interim = x.of(myPart, theirPart)
 		x.prefer = p.isAtPath
-		m.final = x.of(mine, &theirs.Policy)
+		m.final = x.of(myPart, theirPart)
 	}
 	return m
 }

@@ -38,13 +38,28 @@ func (x *Request) Code(c *repl.Codec) {
 	x.after.code(c)
 }
 
+// record is a policy and its history at one site.
+type record struct {
+	repl.Policy
+	regained []repl.Regain
+}
+
+func newRecord(ps *fsm.Policies, p repl.Policy) record { return record{p, ps.Regained(p.PolicyKey)} }
+
+func (x *record) code(c *repl.Codec) {
+	x.Policy.Code(c)
+	repl.List(c, &x.regained, (*repl.Regain).Code)
+}
+
+func (x *record) valid() bool { return x.Valid() && len(x.regained) <= repl.MaxGrantPaths }
+
 // page is the response to a Request.
 type page struct {
 	now  repl.PolicyState // when the page was read
 	next cursor
 	// restart is set on the first page of a listing, which replaces all earlier pages.
 	restart  bool
-	policies []repl.Policy
+	policies []record
 }
 
 // Code implements repl.Message.
@@ -52,7 +67,7 @@ func (x *page) Code(c *repl.Codec) {
 	x.now.Code(c)
 	x.next.code(c)
 	c.Flags(&x.restart)
-	repl.List(c, &x.policies, (*repl.Policy).Code)
+	repl.List(c, &x.policies, (*record).code)
 }
 
 func (x *page) last() bool { return len(x.next.from) == 0 && x.next.state.Changes >= x.now.Changes }
@@ -61,7 +76,11 @@ func readPage(ps *fsm.Policies, after cursor) *page {
 	p := &page{now: ps.State(), next: after}
 	ok := p.now.Continues(after.state)
 	if ok && len(after.from) == 0 {
-		if p.policies, ok = ps.Changed(after.state.Changes, pageSize); ok {
+		var changed []repl.Policy
+		if changed, ok = ps.Changed(after.state.Changes, pageSize); ok {
+			for _, x := range changed {
+				p.policies = append(p.policies, newRecord(ps, x))
+			}
 			p.next.state.Changes += uint64(len(p.policies))
 			return p
 		}
@@ -72,7 +91,7 @@ func readPage(ps *fsm.Policies, after cursor) *page {
 	var keys []repl.PolicyKey
 	keys, p.next.from = ps.Keys(p.next.from, pageSize)
 	for _, k := range keys {
-		p.policies = append(p.policies, ps.Get(k))
+		p.policies = append(p.policies, newRecord(ps, ps.Get(k)))
 	}
 	return p
 }
@@ -88,7 +107,7 @@ func decodePage(b []byte) (*page, error) {
 	if err := repl.Decode(b, p); err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
-	if len(p.policies) > pageSize || slices.ContainsFunc(p.policies, func(x repl.Policy) bool { return !x.Valid() }) {
+	if len(p.policies) > pageSize || slices.ContainsFunc(p.policies, func(x record) bool { return !x.valid() }) {
 		return nil, cfs.Errorf(op, cfs.BadRequest, "a field is out of range")
 	}
 	for i := range p.policies {

@@ -30,7 +30,7 @@ func TestInvalidPolicyIsRefused(t *testing.T) {
 	} {
 		p := sampleGrant()
 		damage(&p)
-		if _, err := decodePage(repl.Encode(&page{policies: []repl.Policy{p}})); errors.Is(err, cfs.BadRequest) != (name != "") {
+		if _, err := decodePage(repl.Encode(&page{policies: []record{{Policy: p}}})); errors.Is(err, cfs.BadRequest) != (name != "") {
 			t.Errorf("%q: got %v", name, err)
 		}
 	}
@@ -49,7 +49,10 @@ func emptySite(f *testing.F) fsm.Replica {
 func FuzzMessages(f *testing.F) {
 	local := emptySite(f)
 	f.Add(repl.Encode(&Request{Pairing: 1, Epoch: 1, after: cursor{from: []byte("rv")}}))
-	f.Add(repl.Encode(&page{policies: []repl.Policy{sampleGrant(), {PolicyKey: repl.PolicyKey{Dir: 7, Kind: cfs.OwnerUser, ID: 1}}}}))
+	f.Add(repl.Encode(&page{policies: []record{
+		{sampleGrant(), []repl.Regain{{Root: 7, After: repl.Vector{2, 4}}}},
+		{Policy: repl.Policy{PolicyKey: repl.PolicyKey{Dir: 7, Kind: cfs.OwnerUser, ID: 1}}},
+	}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if r := new(Request); repl.Decode(b, r) == nil {
 			if _, err := decodePage(Serve(local, r)); err != nil {

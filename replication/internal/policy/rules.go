@@ -63,6 +63,19 @@ func lowerQuota(a, b *repl.Policy, fallback cfs.Quota) repl.Policy {
 	return p
 }
 
+// uninterrupted returns the part of a grant that its site has allowed ever since a version. The
+// other site must follow a loss of access even if it has been reversed, because the stream still
+// brings the data from in between.
+func (x record) uninterrupted(since repl.Vector) *repl.Policy {
+	if !repl.Covers(since, x.Since) {
+		return &repl.Policy{PolicyKey: x.PolicyKey, Version: x.Version, Since: x.Since, Removed: true}
+	}
+	x.Paths = slices.DeleteFunc(slices.Clone(x.Paths), func(g repl.GrantPath) bool {
+		return slices.ContainsFunc(x.regained, func(r repl.Regain) bool { return r.Root == g.Root && !repl.Covers(since, r.After) })
+	})
+	return &x.Policy
+}
+
 // intersection computes what two grants of one name both allow.
 type intersection struct {
 	// roots returns the roots of the volumes that contain a directory.

@@ -61,6 +61,9 @@ func TestConcurrentPolicies(t *testing.T) {
 		{"intersection", nil, steps{grant(rw, "p", "q")}, steps{grant(ro, "p")}, "g=/p(1)"},
 		{"nested", steps{grant(rw, "p")}, steps{grant(rw, "p/in")}, steps{grant(ro, "p")}, "g=/p/in(1)"},
 		{"removed and widened", steps{grant(ro, "p")}, steps{revoke}, steps{grant(rw, "p", "q")}, ""},
+		{"recreated and changed", steps{grant(rw, "p")}, steps{revoke, grant(rw, "p")}, steps{grant(rw, "p")}, ""},
+		{"regained and changed", steps{grant(rw, "p", "q")}, steps{grant(rw, "p"), grant(rw, "p", "q")}, steps{grant(rw, "p", "q")}, "g=/p(3)"},
+		{"added after an old loss", steps{grant(rw, "p", "q"), grant(rw, "p")}, steps{grant(rw, "p", "q")}, steps{grant(rw, "p", "q")}, "g=/p(3)/q(3)"},
 		{"volume removed", steps{quota("q", 5), user("q", 1, 7)}, steps{sh("rmvolume q")}, nil, ""},
 		{"directory removed", steps{quota("q", 5)}, steps{sh("rmdir q")}, nil, ""},
 		{"volume made again", steps{quota("q", 5), user("q", 1, 7)}, steps{sh("rmvolume q; mkvolume q"), user("q", 2, 9)}, nil, "/q:2=9"},
@@ -133,6 +136,43 @@ func TestGrantWidensOnlyAfterEarlierChanges(t *testing.T) {
 			}
 		}
 		wantPolicies(a, b, "g=/q(3)")
+	}
+}
+
+// The other site reads only the last value of a grant, which has the directory again.
+func TestRegainedDirectoryHidesWhatItHeldMeanwhile(t *testing.T) {
+	for name, c := range map[string]struct{ before, after string }{
+		"same": {"q", "q"}, "nested": {"q", "q/in"}, "containing": {"q/in", "q"}, "recreated": {"q", "q"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a, b := sharingPair(t)
+			a.sh("mkdir q/in; mkvolume q/in")
+			a.grant("g", rw, a.ino("p"), a.ino(c.before))
+			drain(a, b)
+			if name == "recreated" {
+				a.revoke("g")
+			}
+			a.grant("g", rw, a.ino("p"))
+			a.sh("write q/in/secret x")
+			secret := a.ino("q/in/secret")
+			a.sh("write q/1 x; write q/2 x; rm q/in/secret")
+			a.grant("g", rw, a.ino("p"), a.ino(c.after))
+			a.grant("g", ro, a.ino("p"), a.ino(c.after))
+			b.startMerger()
+			if b.mergePolicies(); b.access("g", b.ino("q/in")) != cfs.GrantNone {
+				t.Error("the grant has kept the directory")
+			}
+			for worked := true; worked; {
+				var err error
+				if worked, err = b.step(1); err != nil || b.access("g", secret) != cfs.GrantNone {
+					t.Fatalf("the grant includes the secret: %v", err)
+				}
+				if name != "recreated" && b.access("g", b.ino("p")) == cfs.GrantNone {
+					t.Fatal("the grant has lost another directory")
+				}
+			}
+			wantPolicies(a, b, "g=/p(1)/"+c.after+"(1)")
+		})
 	}
 }
 

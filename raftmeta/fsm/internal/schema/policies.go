@@ -14,6 +14,10 @@ type PolicyVersion struct {
 	Pairing        uint64
 	Epoch          repl.PolicyEpoch
 	Version, Since repl.Vector
+
+	// Lost is the version at which this site last took a directory from a grant.
+	Lost     repl.Vector
+	Regained []repl.Regain
 }
 
 // Code implements repl.Message.
@@ -22,6 +26,11 @@ func (x *PolicyVersion) Code(c *repl.Codec) {
 	for _, v := range [...]*uint64{&x.Pairing, &x.Version[0], &x.Version[1], &x.Since[0], &x.Since[1]} {
 		repl.Uint(c, v)
 	}
+	c.Extension(func() bool { return x.Lost != repl.Vector{} }, func() {
+		repl.Uint(c, &x.Lost[0])
+		repl.Uint(c, &x.Lost[1])
+		repl.List(c, &x.Regained, (*repl.Regain).Code)
+	})
 }
 
 // QuotaVersionsKey returns the prefix of a volume's QuotaVersionKeys.
