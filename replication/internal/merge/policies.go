@@ -43,10 +43,10 @@ func (p *Planner) sameGrants(x, y *node) bool {
 	return true
 }
 
-// missedPolicy reports whether the removal of a volume has not seen this site's last change to its
-// quotas or grants.
-func (p *Planner) missedPolicy(n *node, removal repl.Xattr) bool {
-	return removal.Version != cfs.Version{} && n.storedXattr(repl.VolumeXattr).Version.Seen[p.Site] > removal.Version.Seen[p.Site] &&
+// missedPolicy reports whether a write of a volume's register has not seen this site's last change
+// to its quotas or grants.
+func (p *Planner) missedPolicy(n *node, x repl.Xattr) bool {
+	return x.Version != cfs.Version{} && n.storedXattr(repl.VolumeXattr).Version.Seen[p.Site] > x.Version.Seen[p.Site] &&
 		p.policies.Restricts(n.ino())
 }
 

@@ -60,20 +60,29 @@ func (a *attempt) repairHiddenSnapshots(l *link) {
 }
 
 // losesQuota reports whether the plan dissolves a volume on which this site has a quota or a grant
-// that the peer does not know.
+// that the peer does not know, or forgets that the peer does not know it.
 func (p *Planner) losesQuota(n *node) bool {
 	x, _ := n.xattr(repl.VolumeXattr)
-	if x.Removed && p.policies.Shared() {
+	if p.policies.Shared() {
 		return p.missedPolicy(n, x)
 	}
 	return x.Removed && p.local.Settings(n.ino()).Quota
 }
 
-// keepVolume undoes the removal of a volume.
+// keepVolume undoes the removal of a volume. With shared policies, the register also keeps this
+// site's last change, so that a further removal conflicts unless it has seen that.
 func (a *attempt) keepVolume(n *node) {
 	x, _ := n.xattr(repl.VolumeXattr)
-	x.Removed, x.Version, x.Value = false, a.repaired(x.Version), n.storedXattr(x.Name).Value
-	n.xattrs, n.hint = append(n.xattrs, x), true
+	stored, removed := n.storedXattr(x.Name), x.Removed
+	if x.Version = a.repaired(x.Version); a.policies.Shared() {
+		x.Version.Seen = repl.Join(x.Version.Seen, stored.Version.Seen)
+	}
+	if removed {
+		x.Removed, x.Value = false, stored.Value
+	}
+	if n.xattrs, n.hint = append(n.xattrs, x), true; !removed {
+		return
+	}
 	at := n.firstLink()
 	a.found = append(a.found, repl.Conflict{
 		Kind: repl.ConflictRemovedDirectory, Ino: n.ino(), Time: x.Version.Time, Site: x.Version.Site, Dir: at.Dir, Name: at.Name,

@@ -45,7 +45,7 @@ func TestConcurrentPolicies(t *testing.T) {
 	}
 	sh := func(script string) func(*testSite) { return func(s *testSite) { s.sh(script) } }
 	revoke := func(s *testSite) { s.revoke("g") }
-	newVolume := sh("mkdir n; mkvolume n")
+	newVolume, barrier := sh("mkdir n; mkvolume n"), (*testSite).barrier
 	type steps []func(*testSite)
 	for _, c := range []struct {
 		name         string
@@ -68,6 +68,8 @@ func TestConcurrentPolicies(t *testing.T) {
 		{"directory removed", steps{quota("q", 5)}, steps{sh("rmdir q")}, nil, ""},
 		{"volume made again", steps{quota("q", 5), user("q", 1, 7)}, steps{sh("rmvolume q; mkvolume q"), user("q", 2, 9)}, nil, "/q:2=9"},
 		{"volume removed and limited", nil, steps{sh("rmvolume q")}, steps{user("q", 1, 7)}, "/q:1=7"},
+		{"volume limited, and changed before its removal", nil, steps{user("q", 1, 7)}, steps{quota("q", 9), barrier, sh("rmvolume q")}, "/q:1=7"},
+		{"volume limited, and removed twice", nil, steps{user("q", 1, 7)}, steps{sh("rmvolume q"), barrier, sh("mkvolume q"), barrier, sh("rmvolume q")}, "/q:1=7"},
 		{"volume removed and granted", nil, steps{sh("rmvolume q")}, steps{grant(rw, "q")}, "g=/q(3)"},
 		{"directory comes back", steps{quota("q", 5), grant(rw, "q")}, steps{sh("rmdir q")}, steps{sh("write q/f x")}, "/q=5 g=/q(3)"},
 		{"merged volumes", nil, steps{newVolume, quota("n", 7), user("n", 1, 3)}, steps{newVolume, quota("n", 5), user("n", 2, 4)}, "/n:1=3 /n:2=4 /n=5"},
@@ -95,6 +97,17 @@ func TestConcurrentPolicies(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestVolumeCanBeRemovedAfterConcurrentChanges(t *testing.T) {
+	for remover := range 2 {
+		a, b := sharingPair(t)
+		a.lead(userQuotaOp(a.ino("q"), 1, 7))
+		b.lead(quotaOp(b.ino("q"), 9))
+		wantPolicies(a, b, "/q:1=7 /q=9")
+		[2]*testSite{a, b}[remover].sh("rmvolume q")
+		wantPolicies(a, b, "")
 	}
 }
 
