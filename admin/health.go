@@ -248,15 +248,9 @@ func dataBytes(g *cfs.PG, use cfs.GroupUsage) uint64 {
 // isFull reports whether the cluster's space is exhausted. The free space of statfs includes what
 // record headers take, which writers cannot reserve.
 func (v *survey) isFull() bool {
-	var capacity, headers uint64
-	reports := deviceReports(v.servers)
-	for _, d := range v.Map.Devices {
-		if r := reports[d.ID]; r != nil && d.State != cfs.StateOut {
-			capacity, headers = capacity+d.Capacity, headers+r.Used-min(r.Live, r.Used)
-		}
-	}
+	devices := sumDevices(v)
 	total, free := v.Reply.Statfs.GetTotalBytes(), v.Reply.Statfs.GetFreeBytes()
-	taken := uint64(float64(total) * float64(headers) / float64(max(capacity, 1)))
+	taken := uint64(float64(total) * float64(devices.headers()) / float64(max(devices.capacity, 1)))
 	return total > 0 && layout.Exhausted(free-min(free, taken), total)
 }
 

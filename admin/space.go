@@ -144,10 +144,10 @@ func (c *Client) account(ctx context.Context, v *survey, h *Health, reply *wirep
 	return a, nil
 }
 
-// deviceSums is the space of the devices that are not out.
+// deviceSums is the space of the devices that are not out, as far as they have reported.
 type deviceSums struct {
-	known        bool // all of them have reported
-	used, shards uint64
+	known                  bool // all of them have reported
+	capacity, used, shards uint64
 }
 
 func sumDevices(v *survey) deviceSums {
@@ -155,14 +155,19 @@ func sumDevices(v *survey) deviceSums {
 	for _, d := range v.Map.Devices {
 		switch r := reports[d.ID]; {
 		case d.State == cfs.StateOut:
-		case r == nil || r.Unopened:
-			return deviceSums{}
+		case r == nil:
+			sums.known = false
 		default:
+			sums.known = sums.known && !r.Unopened
+			sums.capacity += d.Capacity
 			sums.used, sums.shards = sums.used+r.Used, sums.shards+min(r.Live, r.Used)
 		}
 	}
 	return sums
 }
+
+// headers returns the bytes of record headers.
+func (s deviceSums) headers() uint64 { return s.used - s.shards }
 
 // addParts sets Parts and DeviceBytes. c is nil if there is no census yet.
 func (a *SpaceAccount) addParts(c *wirepb.Census, devices deviceSums) {
@@ -183,7 +188,7 @@ func (a *SpaceAccount) addParts(c *wirepb.Census, devices deviceSums) {
 	counted(spaceBackups, "metadata backups", c.GetBackups().GetBytes())
 	counted(spaceDead, "dead parts of packs", c.GetDead().GetBytes())
 	counted("parity", "parity and padding", c.GetParity())
-	add("headers", "record headers", devices.known, int64(devices.used-devices.shards))
+	add("headers", "record headers", devices.known, int64(devices.headers()))
 	add(spaceRemainder, "remainder", devices.known && c != nil, int64(devices.used)-sum)
 	if devices.known {
 		a.DeviceBytes = &devices.used

@@ -115,7 +115,10 @@ func newAction(kind, holder string, h *wirepb.Holding, step string) SpaceAction 
 
 // remainderAction covers the shards that no stripe accounts for now.
 func remainderAction(v *survey, devices deviceSums) SpaceAction {
-	raw := devices.shards
+	var raw uint64
+	if devices.known {
+		raw = devices.shards
+	}
 	for _, use := range v.Usage {
 		raw -= min(raw, use.RawBytes)
 	}
