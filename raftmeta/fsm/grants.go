@@ -49,7 +49,7 @@ func LinkOutside(r Reader, file, dir cfs.Ino) (path string, _ error) {
 		return "", t.Err()
 	}
 	tree := &inodeScan{t: t, newest: schema.Forever, root: dir, inside: map[cfs.Ino]bool{}}
-	for l := range t.names(n) {
+	for l := range t.linksOf(n) {
 		if !tree.contains(l.Dir) {
 			return strings.TrimSuffix(t.path(l.Dir), "/") + "/" + l.Name, t.Err()
 		}

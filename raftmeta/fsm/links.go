@@ -21,8 +21,8 @@ const (
 	linkPage = 32
 )
 
-// names yields the directory and the name of each link of an inode.
-func (vw *view) names(n *schema.Inode) iter.Seq[cfs.Link] {
+// linksOf yields the directory and the name of each link of an inode.
+func (vw *view) linksOf(n *schema.Inode) iter.Seq[cfs.Link] {
 	return func(yield func(cfs.Link) bool) {
 		if n.Link.Dir != 0 && (!yield(n.Link) || n.IsDir() || n.Nlink == 1) {
 			return

@@ -1,8 +1,6 @@
 package fsm
 
 import (
-	"slices"
-
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
@@ -123,13 +121,14 @@ func (t *tx) acquireFile(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if _, open := t.Get(schema.SessionKey(n.Owner)); open && n.Owner != t.sess {
 		return cfs.KindOK
 	}
-	links := slices.Collect(t.names(n))
-	for _, l := range links {
+	var links uint32
+	for l := range t.linksOf(n) {
+		links++
 		if dir, ok := t.inode(l.Dir); !ok || dir.Owner != t.sess && t.owner(&dir.Attr) != 0 {
 			return cfs.KindOK
 		}
 	}
-	if len(links) == int(n.Nlink) { // An upgrade may not have recorded them yet.
+	if links == n.Nlink { // An upgrade may not have recorded them yet.
 		res.DirWas, n.Owner = n.Gen, t.sess
 		t.putInode(n)
 		res.Attr = n.Attr

@@ -77,7 +77,8 @@ func (t *tx) relabelDir(i cfs.Ino, limit int) (read int) {
 			break
 		}
 		outside, names := t.staysOutside(n, dir.Volume)
-		if read += max(names, 1); outside {
+		read += max(names, 1)
+		if outside {
 			n.IsShared = true
 		}
 		if outside || t.relabel(n, dir.Volume) {
@@ -99,7 +100,7 @@ func (t *tx) staysOutside(n *schema.Inode, to cfs.VolumeID) (outside bool, read 
 	if !ok || v.State != cfs.VolumeConverting {
 		return false, 0
 	}
-	for l := range t.names(n) {
+	for l := range t.linksOf(n) {
 		if read++; t.within(l.Dir, root, cfs.Exists) != cfs.Exists {
 			return true, read
 		}

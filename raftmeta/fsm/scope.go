@@ -93,11 +93,15 @@ func (s *Scope) resolvePast(i cfs.Ino) (*schema.Inode, cfs.GrantMode) {
 	case s.covers(n.Volume):
 		return n, cfs.GrantReadOnly
 	}
-	links := []cfs.Link{{Dir: n.Ino}}
+	links := slices.Values([]cfs.Link{{Dir: n.Ino}})
 	if !n.IsDir() {
-		links = slices.Collect(then.names(n))
+		links = then.linksOf(n)
 	}
-	for _, l := range links[:min(len(links), maxLinkLooks)] {
+	looks := 0
+	for l := range links {
+		if looks++; looks > maxLinkLooks {
+			break
+		}
 		for _, dir := range then.ancestry(l.Dir, snap.Dir, snap.ID) {
 			if now, mode := s.resolve(dir.Ino); mode != cfs.GrantNone && (now.IsVolumeRoot || now.Ino == snap.Dir) {
 				n.Volume = now.Volume
