@@ -60,7 +60,8 @@ func (a *attempt) repairHiddenSnapshots(l *link) {
 }
 
 // losesQuota reports whether the plan dissolves a volume on which this site has a quota or a grant
-// that the peer does not know, or forgets that the peer does not know it.
+// that the peer does not know. With shared policies, so does any write that replaces the record of
+// that change, because a later removal would meet no conflict.
 func (p *Planner) losesQuota(n *node) bool {
 	x, _ := n.xattr(repl.VolumeXattr)
 	if p.policies.Shared() {
@@ -74,13 +75,15 @@ func (p *Planner) losesQuota(n *node) bool {
 func (a *attempt) keepVolume(n *node) {
 	x, _ := n.xattr(repl.VolumeXattr)
 	stored, removed := n.storedXattr(x.Name), x.Removed
-	if x.Version = a.repaired(x.Version); a.policies.Shared() {
+	x.Version = a.repaired(x.Version)
+	if a.policies.Shared() {
 		x.Version.Seen = repl.Join(x.Version.Seen, stored.Version.Seen)
 	}
 	if removed {
 		x.Removed, x.Value = false, stored.Value
 	}
-	if n.xattrs, n.hint = append(n.xattrs, x), true; !removed {
+	n.xattrs, n.hint = append(n.xattrs, x), true
+	if !removed {
 		return
 	}
 	at := n.firstLink()
