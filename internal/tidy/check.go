@@ -18,6 +18,7 @@ var rules = []rule{
 	mainSizes,
 	nothingUnfinished,
 	commentWidths,
+	effectsOutsideHeaders,
 	unsafeConfined,
 	noRegistration,
 	exitsInCommandsOnly,

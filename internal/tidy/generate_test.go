@@ -41,7 +41,7 @@ func TestGeneratedCode(t *testing.T) {
 	if len(fresh) == 0 {
 		t.Fatal("hack/generate.sh generated nothing")
 	}
-	tree, err := Load(root)
+	tree, err := loadModule()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "rewrite "+metricsPage)
+var update = flag.Bool("update", false, "rewrite "+metricsPage+", and remove unused lines from headers.txt")
 
 const (
 	metricsPage = "docs/reference/metrics.md"
@@ -38,7 +38,7 @@ var metricSections = []struct{ title, dirs string }{
 }
 
 func TestMetricsReference(t *testing.T) {
-	tree, err := Load(root)
+	tree, err := loadModule()
 	if err != nil {
 		t.Fatal(err)
 	}

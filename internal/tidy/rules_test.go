@@ -18,7 +18,7 @@ type ruleTest struct {
 }
 
 func TestRules(t *testing.T) {
-	for _, tests := range [][]ruleTest{importTests, styleTests, restrictTests, globalTests, pureTests, widthTests} {
+	for _, tests := range [][]ruleTest{importTests, styleTests, restrictTests, globalTests, pureTests, widthTests, headerTests} {
 		for _, test := range tests {
 			t.Run(test.name, func(t *testing.T) { test.run(t) })
 		}
@@ -30,7 +30,7 @@ func TestRules(t *testing.T) {
 func TestEveryRuleIsProved(t *testing.T) {
 	name := func(r rule) string { return runtime.FuncForPC(reflect.ValueOf(r).Pointer()).Name() }
 	breaks, keeps := map[string]bool{}, map[string]bool{}
-	for _, tests := range [][]ruleTest{importTests, styleTests, restrictTests, globalTests, pureTests, widthTests} {
+	for _, tests := range [][]ruleTest{importTests, styleTests, restrictTests, globalTests, pureTests, widthTests, headerTests} {
 		for _, test := range tests {
 			if len(test.want) > 0 {
 				breaks[name(test.rule)] = true
@@ -186,6 +186,9 @@ var (
 
 	{"long function", functionSizes, one("ec/a.go", "package ec\n\nfunc f() {"+strings.Repeat("\n", maxFunctionLines)+"}\n"), []string{"a.go:3: [size] f has 71 lines"}},
 	{"long function literal", functionSizes, one("ec/a.go", "package ec\n\nvar f = func() {"+strings.Repeat("\n", maxFunctionLines)+"}\n"), []string{"a function literal has 71 lines"}},
+	{"function with many comments", functionSizes, one("ec/a.go", inFunction(strings.Repeat("\t// why\n/* a\nb */\ng()\n", maxFunctionLines-3))), nil},
+	{"code beside comments", functionSizes, one("ec/a.go", inFunction(strings.Repeat("g() // why\n/* why */ g()\n", 34))), []string{"f has 71 lines"}},
+	{"comment markers in a string", functionSizes, one("ec/a.go", inFunction("_ = `"+strings.Repeat("// text\n", 68)+"`")), []string{"f has 71 lines"}},
 	{"function of the greatest length", functionSizes, one("ec/a.go", "package ec\n\nfunc f() {"+strings.Repeat("\n", maxFunctionLines-1)+"}\n"), nil},
 
 	{"wide interface", interfaceSizes, one("ec/a.go", "package ec\ntype I interface{ A(); B(); C(); D(); E(); F(); G(); H() }\n"), []string{"an interface of 8 methods, at most 7"}},

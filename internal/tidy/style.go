@@ -138,24 +138,24 @@ func fileSizes(p *Package) []Violation {
 }
 
 // functionSizes bounds the lines of a function, function literals outside
-// functions included.
+// functions included. Lines that hold only comments do not count.
 func functionSizes(p *Package) []Violation {
 	var found []Violation
-	measure := func(node ast.Node, name string) {
-		lines := p.Fset.Position(node.End()).Line - p.Fset.Position(node.Pos()).Line + 1
+	measure := func(f *File, node ast.Node, name string) {
+		lines := p.linesWithoutComments(f, node)
 		if lines > maxFunctionLines {
-			found = append(found, p.at(node.Pos(), "size", "%s has %d lines, at most %d", name, lines, maxFunctionLines))
+			found = append(found, p.at(node.Pos(), "size", "%s has %d lines without its comments, at most %d", name, lines, maxFunctionLines))
 		}
 	}
 	for _, f := range p.code() {
 		for _, decl := range f.AST.Decls {
 			if d, ok := decl.(*ast.FuncDecl); ok {
-				measure(d, d.Name.Name)
+				measure(f, d, d.Name.Name)
 				continue
 			}
 			ast.Inspect(decl, func(n ast.Node) bool {
 				if lit, ok := n.(*ast.FuncLit); ok {
-					measure(lit, "a function literal")
+					measure(f, lit, "a function literal")
 					return false
 				}
 				return true

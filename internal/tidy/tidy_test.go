@@ -4,14 +4,18 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 )
 
 // root is the module's root, as a test of this package sees it.
 const root = "../.."
 
+// loadModule parses the module once for all tests, since that takes seconds.
+var loadModule = sync.OnceValues(func() (Tree, error) { return Load(root) })
+
 func TestTree(t *testing.T) {
-	tree, err := Load(root)
+	tree, err := loadModule()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,7 +21,7 @@ func TestUnsafeUsesAreDocumented(t *testing.T) {
 	for _, row := range regexp.MustCompile("(?m)^\\| `(\\S+\\.go)` \\| \\S").FindAllStringSubmatch(section, -1) {
 		listed = append(listed, row[1])
 	}
-	tree, err := Load(root)
+	tree, err := loadModule()
 	if err != nil {
 		t.Fatal(err)
 	}
