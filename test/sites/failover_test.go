@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/testkit"
@@ -33,9 +34,10 @@ func followManual(s *harness.TwoSites, dir, heading string) {
 	for _, command := range commands {
 		site := map[string]*cluster.Cluster{"A": s.A, "B": s.B}[command[1]]
 		ctx, cancel := context.WithTimeout(t.Context(), testkit.Timeout)
-		script := `server=$1; cfs() { exec "$0" "$@" --server "$server" --tls off; }; ` + command[2]
+		script := `server=$1; cfs() { "$0" "$@" --server "$server" --tls off; }; ` + command[2]
 		cmd := exec.CommandContext(ctx, "bash", "-c", script, harness.Binary(t), site.AdminAddr(1))
 		cmd.Dir = dir
+		cmd.WaitDelay = time.Second // A timeout kills only the shell, whose child holds the pipe.
 		out, err := cmd.CombinedOutput()
 		cancel()
 		if err != nil {

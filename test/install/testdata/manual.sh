@@ -37,7 +37,7 @@ systemctl() {
 }
 export -f scp systemctl await
 
-# follow PAGE runs each block of a page on its hosts.
+# follow PAGE runs each block of a page on its hosts. A block can use the functions of earlier ones.
 follow() {
   local blocks block name
   blocks=$(mktemp -d)
@@ -46,8 +46,9 @@ follow() {
   for block in "$blocks"/*; do
     read -ra names <"$block"
     for name in "${names[@]:2}"; do
-      on "${number[${name%,}]}" timeout 180 bash -eux "$block"
+      BASH_ENV=$blocks/.functions on "${number[${name%,}]}" timeout 180 bash -eux "$block"
     done
+    sed -n '/^[a-z]*() {$/,/^}$/p' "$block" >>"$blocks/.functions"
   done
 }
 
