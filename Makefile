@@ -193,6 +193,10 @@ generate: dashboard ## regenerate the committed generated code, including eBPF p
 	hack/generate.sh .
 	hack/generate-bpf.sh
 
+.PHONY: record
+record: deps ## record the unreleased feature level for test/compat, plain and encrypted (as root)
+	test/compat/record.sh
+
 .PHONY: dashboard
 dashboard: $(WEB_DEPS) ## format the dashboard's source and rebuild its committed bundle (installs Node.js)
 	cd $(WEB) && npm run -s format && npm run -s build
@@ -432,7 +436,7 @@ connectathon: deps deps-vm ## run Connectathon, built in the directory CTHON, ov
 kubernetes: ## test the Helm chart on a one-node Kubernetes in private namespaces (as root; needs micromamba and cgroups v1)
 	hack/kubernetes-deps.sh $(KUBERNETES_DIR)
 	hack/image.sh $(KUBERNETES_DIR)/images/claudefs.tar localhost/claudefs:test
-	cd test/kubernetes && CGO_ENABLED=0 $(TEST) -v -timeout 30m -run '^TestKubernetes$$' -args -kubernetes.deps $(abspath $(KUBERNETES_DIR))
+	cd test/kubernetes && CGO_ENABLED=0 $(TEST) -v -timeout 90m -run '^TestKubernetes$$' -args -kubernetes.deps $(abspath $(KUBERNETES_DIR))
 
 .PHONY: s3-tests
 s3-tests: deps build ## run ceph/s3-tests from the directory S3TESTS against an S3 gateway (as root)

@@ -98,6 +98,7 @@ func TestFileBackupLeavesScratchVolumesOut(t *testing.T) {
 }
 
 func TestReleasedRestoreSparesScratchVolumes(t *testing.T) {
+	testkit.Long(t)
 	release.Since(t, "0.2.0", func(t *testing.T, r release.Release) {
 		released, c := r.Build(t, "cfs"), harness.Start(t, oneServer)
 		m := harness.Mount(t, c, "mnt")

@@ -58,24 +58,23 @@ func TestConfinedMount(t *testing.T) {
 	})
 }
 
-// A released client would let every local user into a grant below a private directory.
+// A client of release 0.3.0 would let every local user into a grant below a private directory.
 func TestReleasedMountCannotStartBelowAPrivateDirectory(t *testing.T) {
-	release.Since(t, "0.3.0", func(t *testing.T, r release.Release) {
-		released := r.Build(t, "cfs")
-		c := harness.Start(t, func(s *cluster.Spec) { s.TLS, s.Nodes = true, 1 })
-		harness.Shell(t, harness.Mount(t, c, "mnt").Point, "mkdir -p lab/data && chmod 750 lab")
-		harness.Admin(t, c, "grant", "create", "data", "--rw", "/lab/data")
-		token := strings.TrimSpace(harness.Admin(t, c, "token", "create", "--grant", "data"))
+	testkit.Long(t)
+	released := release.Get(t, "0.3.0").Build(t, "cfs")
+	c := harness.Start(t, func(s *cluster.Spec) { s.TLS, s.Nodes = true, 1 })
+	harness.Shell(t, harness.Mount(t, c, "mnt").Point, "mkdir -p lab/data && chmod 750 lab")
+	harness.Admin(t, c, "grant", "create", "data", "--rw", "/lab/data")
+	token := strings.TrimSpace(harness.Admin(t, c, "token", "create", "--grant", "data"))
 
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		point := t.TempDir()
-		defer func() { _ = unix.Unmount(point, unix.MNT_DETACH) }()
-		out, err := exec.CommandContext(ctx, released, "mount", point, "--foreground", "--server", strings.Join(c.Addrs(), ","),
-			"--tls=on", "--identity-dir", t.TempDir(), "--token", token).CombinedOutput()
-		if err == nil || ctx.Err() != nil {
-			t.Fatalf("the mount did not fail: %v\n%s", err, out)
-		}
-		harness.WantText(t, string(out), `cannot enforce the permissions of "/lab"`)
-	})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	point := t.TempDir()
+	defer func() { _ = unix.Unmount(point, unix.MNT_DETACH) }()
+	out, err := exec.CommandContext(ctx, released, "mount", point, "--foreground", "--server", strings.Join(c.Addrs(), ","),
+		"--tls=on", "--identity-dir", t.TempDir(), "--token", token).CombinedOutput()
+	if err == nil || ctx.Err() != nil {
+		t.Fatalf("the mount did not fail: %v\n%s", err, out)
+	}
+	harness.WantText(t, string(out), `cannot enforce the permissions of "/lab"`)
 }

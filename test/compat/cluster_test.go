@@ -2,13 +2,11 @@ package compat
 
 import (
 	"bytes"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"testing"
 
-	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/test/internal/release"
@@ -16,23 +14,17 @@ import (
 
 func TestRecordedClusters(t *testing.T) { testRecordedClusters(t, false) }
 
-// TestIntermediateClusters covers the recordings between releases, except that of a new MaxLevel.
+// TestIntermediateClusters covers the recordings between releases, except those of a new MaxLevel.
 func TestIntermediateClusters(t *testing.T) {
 	testkit.Long(t)
 	testRecordedClusters(t, true)
 }
 
 func testRecordedClusters(t *testing.T, intermediate bool) {
-	fixtures, err := filepath.Glob("testdata/level*")
-	if err != nil || len(fixtures) == 0 {
-		t.Fatalf("no recorded clusters: %v", err)
-	}
-	var ends []string
+	fixtures := recordings(t)
+	ends := nextRelease().Recordings
 	for _, r := range release.All() {
 		ends = append(ends, r.Recordings...)
-	}
-	if cfs.MaxLevel > release.Newest().Level {
-		ends = append(ends, fmt.Sprintf("level%d", cfs.MaxLevel))
 	}
 	for _, name := range ends {
 		if !slices.Contains(fixtures, "testdata/"+name) {

@@ -32,6 +32,7 @@
 //	manifest.txt     the files, as the recording binaries reported them
 //	snapshot.txt     from level 7, the files in a snapshot
 //	replay.txt       state hashes of node 1's Raft log, as the recording code computed them
+//	go.mod           keeps the directory out of the module's download, where its tests skip
 //
 // TestRecordedClusters starts today's servers on the cluster and verifies the manifest. It needs
 // root and /dev/fuse. TestReplayRecordedLogs in package raftmeta replays the log. The certificates
@@ -40,19 +41,22 @@
 //
 // # Adding a level or a release
 //
-// Record a feature level from a commit whose new clusters start at that level, as root:
+// A release adds at most one feature level, with a plain and an encrypted recording. After adding
+// that level, and after each change to it, record the working tree as root:
 //
-//	test/compat/record.sh LEVEL[-encrypted] COMMIT
+//	make record
 //
 // The logs together must contain every operation kind. If the workload in record_test.go does not
 // produce a new kind, extend it. Never record a released level again to make a test pass.
 //
-// At each release, on the released commit:
+// The last commit before a release's tag holds the results of:
 //
 //	go test ./test/compat -run 'TestAPI$|GoldenDeclarations' -update
-//	test/compat/record.sh LEVEL-VERSION COMMIT
-//	test/compat/record.sh LEVEL-VERSION-encrypted COMMIT
+//	make record   # if the release adds a level
 //
-// Then add a row to the table in test/internal/release, which extends the upgrade and takeover
-// tests, and raise the version in internal/version and in the chart.
+// After the tag, add a row to the table in test/internal/release, which extends the upgrade and
+// takeover tests, and raise the version in internal/version and in the chart. A release without a
+// new level names its predecessor's recordings. To record a commit of the history, run:
+//
+//	test/compat/record.sh LEVEL-VERSION[-encrypted] COMMIT
 package compat

@@ -19,13 +19,15 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/pki"
+	"github.com/claudefs/claudefs/test/internal/release"
 )
 
 var (
 	recordDir = flag.String("record", "", "record a cluster into this directory; see record.sh")
 	// Ciphertext does not compress, so an encrypted cluster gets a much smaller workload.
-	recordEncrypted = flag.Bool("record.encrypted", false, "record a small, encrypted cluster")
-	recordBin       = flag.String("record.bin", "", "directory of the binaries to record with")
+	recordEncrypted  = flag.Bool("record.encrypted", false, "record a small, encrypted cluster")
+	recordBin        = flag.String("record.bin", "", "directory of the binaries to record with")
+	recordUnreleased = flag.Bool("record.unreleased", false, "fail if this tree's level is released")
 )
 
 const (
@@ -40,6 +42,9 @@ const (
 func TestRecord(t *testing.T) {
 	if *recordDir == "" {
 		t.Skip("run by record.sh")
+	}
+	if r := release.Newest(); *recordUnreleased && cfs.MaxLevel <= r.Level {
+		t.Fatalf("level %d is frozen by release %s: add level %d first", cfs.MaxLevel, r.Version, r.Level+1)
 	}
 	inSandbox(t, *recordBin, func(dir string) {
 		ctx := t.Context()

@@ -15,7 +15,8 @@ import (
 // TestReleasedDataIsFrozen keeps an edit of testdata from hiding an incompatible change. A released
 // list may only gain lines, and a released recording may not change at all.
 func TestReleasedDataIsFrozen(t *testing.T) {
-	testkit.Long(t)                        // It needs the git history, which "make test" does without.
+	testkit.Long(t) // It needs the git history, which "make test" does without.
+	release.NeedHistory(t)
 	lastRelease := release.Newest().Commit // Its testdata includes that of the earlier ones.
 	git := func(args ...string) string {
 		var stderr strings.Builder
@@ -27,19 +28,30 @@ func TestReleasedDataIsFrozen(t *testing.T) {
 		}
 		return string(out)
 	}
-	files := strings.Fields(git("ls-tree", "-r", "--name-only", lastRelease, "testdata"))
-	if len(files) == 0 {
-		t.Fatalf("release %s has no testdata", lastRelease)
-	}
-	for _, file := range files {
-		released := git("cat-file", "blob", lastRelease+":./"+file)
-		if path.Dir(file) != "testdata" {
-			if now, err := os.ReadFile(file); err != nil || string(now) != released {
-				t.Errorf("%s differs from the recording of release %s (error: %v)", file, lastRelease, err)
-			}
-			continue
+	wantKept := func(commit, tree string) {
+		files := strings.Fields(git("ls-tree", "-r", "--name-only", commit, tree))
+		if len(files) == 0 {
+			t.Fatalf("commit %s has no %s", commit, tree)
 		}
-		wantListed(t, file, strings.Split(strings.TrimSuffix(released, "\n"), "\n"))
+		for _, file := range files {
+			released := git("cat-file", "blob", commit+":./"+file)
+			if path.Dir(file) == "testdata" {
+				wantListed(t, file, strings.Split(strings.TrimSuffix(released, "\n"), "\n"))
+			} else if now, err := os.ReadFile(file); err != nil || string(now) != released {
+				t.Errorf("%s differs from the recording in commit %s (error: %v)", file, commit, err)
+			}
+		}
+	}
+	wantKept(lastRelease, "testdata")
+	// If a release was recorded after its commit, the commit that added the recordings also listed
+	// its API, and is the reference for both.
+	for _, name := range release.Newest().Recordings {
+		dir := "testdata/" + name
+		added := strings.Fields(git("log", "--reverse", "--diff-filter=A", "--format=%h", lastRelease+"..", "--", dir))
+		if len(added) > 0 {
+			wantKept(added[0], dir)
+			wantKept(added[0], "testdata/api.txt")
+		}
 	}
 	for _, l := range declaredLists {
 		if git("ls-tree", "--full-tree", lastRelease, l.source) != "" { // The source may be newer.

@@ -23,16 +23,16 @@ import (
 // firstChart is the first release with a chart.
 const firstChart = "0.3.0"
 
-func buildReleasedImage(t *testing.T) {
-	programs := filepath.Dir(release.Get(t, firstChart).Build(t, "cfs-csi", "cfs"))
+func buildReleasedImage(t *testing.T, r release.Release) {
+	programs := filepath.Dir(r.Build(t, "cfs-csi", "cfs"))
 	busybox := strings.TrimSpace(harness.Output(t, "find", filepath.Join(*depsDir, "debian"), "-type", "f", "-path", "*/bin/busybox"))
 	harness.Output(t, "env", "PROGRAMS="+programs, "BUSYBOX="+busybox,
 		filepath.Join(testkit.Root(t), "hack/image.sh"), filepath.Join(*depsDir, "images/released.tar"), releasedImage)
 }
 
-func releasedChart(t *testing.T) string {
+func releasedChart(t *testing.T, r release.Release) string {
 	dir := t.TempDir()
-	harness.Output(t, "git", "-C", testkit.Root(t), "archive", "-o", dir+"/chart.tar", release.Get(t, firstChart).Commit, "packaging/helm")
+	harness.Output(t, "git", "-C", testkit.Root(t), "archive", "-o", dir+"/chart.tar", r.Commit, "packaging/helm")
 	harness.Output(t, "tar", "-C", dir, "-xf", dir+"/chart.tar")
 	return filepath.Join(dir, "packaging/helm/claudefs")
 }

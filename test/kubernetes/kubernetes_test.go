@@ -20,6 +20,7 @@ import (
 	"github.com/claudefs/claudefs/internal/verify/fsx"
 	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/test/internal/harness"
+	"github.com/claudefs/claudefs/test/internal/release"
 )
 
 var (
@@ -31,10 +32,15 @@ func TestKubernetes(t *testing.T) {
 	if *depsDir == "" {
 		t.Skip(`"make kubernetes" runs it`)
 	}
+	release.Since(t, firstChart, testKubernetesFrom)
+}
+
+// testKubernetesFrom installs a release on a new node, upgrades it to this tree, and tests that.
+func testKubernetesFrom(t *testing.T, r release.Release) {
 	if os.Getenv(harness.StageEnv) != "node" {
 		testkit.NeedFUSE(t)
 		testkit.Build(t, "cfs-conduit")
-		buildReleasedImage(t)
+		buildReleasedImage(t, r)
 		script := filepath.Join(testkit.Root(t), "hack/kubernetes-node.sh")
 		must(t, harness.StageCommand(t, "node", script, *depsDir, harness.TempDir(t)).Run())
 		return
@@ -48,7 +54,7 @@ func TestKubernetes(t *testing.T) {
 		}
 	}()
 	kubectl(t, "wait --timeout=2m --for=create node/node1")
-	helmWith(t, releasedChart(t), "-f", writeYAML(t, `
+	helmWith(t, releasedChart(t, r), "-f", writeYAML(t, `
 image: %s
 servers: [%s]
 controllerToken: %s

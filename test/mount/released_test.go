@@ -53,13 +53,14 @@ func TestMountOutlivesReleasedDaemon(t *testing.T) {
 		binary := r.Build(t, "cfs")
 		c := startForRelease(t, binary)
 		other, data := writeRecoveryFiles(t, c)
-		recoverFromCrashes(t, c, binary, other, data, false)
-		recoverWithRelease(t, c, binary, data)
+		recordsLocks := r.Version != "0.3.0"
+		recoverFromCrashes(t, c, binary, other, data, recordsLocks)
+		recoverWithRelease(t, c, binary, data, recordsLocks)
 	})
 }
 
 // recoverWithRelease lets a release recover the mount of this build, and then the reverse.
-func recoverWithRelease(t *testing.T, c *cluster.Cluster, binary string, data []byte) {
+func recoverWithRelease(t *testing.T, c *cluster.Cluster, binary string, data []byte, recordsLocks bool) {
 	m := newRecoverable(t, c)
 	current := m.prepare()
 	m.binary = binary
@@ -73,6 +74,12 @@ func recoverWithRelease(t *testing.T, c *cluster.Cluster, binary string, data []
 		next()
 		m.wantRead(plain, data)
 		posixcheck.WantErrno(t, "fsync of lost data", dirty.Sync(), unix.EIO)
-		posixcheck.WantErrno(t, "fsync without the lock", locked.Sync(), unix.EIO)
+		if recordsLocks {
+			must(t, locked.Sync())
+			err := unix.Flock(int(m.open("cached", os.O_RDONLY).Fd()), unix.LOCK_EX|unix.LOCK_NB)
+			posixcheck.WantErrno(t, "a second lock", err, unix.EWOULDBLOCK)
+		} else {
+			posixcheck.WantErrno(t, "fsync without the lock", locked.Sync(), unix.EIO)
+		}
 	}
 }

@@ -10,6 +10,7 @@
 package release
 
 import (
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -34,6 +35,7 @@ func All() []Release {
 		{"0.1.0", "641886e", 1, "641886e", []string{"level1"}},
 		{"0.2.0", "2f415c6", 9, "devel", []string{"level9", "level7-encrypted"}},
 		{"0.3.0", "88c346a5", 14, "0.3.0", []string{"level14-0.3.0", "level14-0.3.0-encrypted"}},
+		{"0.4.0", "c2c1237d", 20, "0.4.0", []string{"level20-0.4.0", "level20-0.4.0-encrypted"}},
 	}
 }
 
@@ -61,6 +63,14 @@ func index(t *testing.T, version string) int {
 	return i
 }
 
+// NeedHistory skips the test outside a clone, for example in a downloaded module.
+func NeedHistory(t *testing.T) {
+	t.Helper()
+	if _, err := os.Stat(filepath.Join(testkit.Root(t), ".git")); err != nil {
+		testkit.Missing(t, "needs a clone with the git history")
+	}
+}
+
 // Build returns the path of one of the release's commands. It builds the siblings into the same
 // directory. Unless r is the newest release, it marks the test as [testkit.Exhaustive].
 func (r Release) Build(t *testing.T, command string, siblings ...string) string {
@@ -68,6 +78,7 @@ func (r Release) Build(t *testing.T, command string, siblings ...string) string 
 	if r.Version != Newest().Version {
 		testkit.Exhaustive(t)
 	}
+	NeedHistory(t)
 	root := testkit.Root(t)
 	dir, script := filepath.Join(root, "bin/release", r.Commit), filepath.Join(root, "hack/release-build.sh")
 	// Tests of several packages may build at once.
