@@ -81,6 +81,8 @@ WEB_DEPS := $(WEB)/node_modules/.package-lock.json
 TEST := CFS_NO_CONFIG=1 $(GO) test -vet=off -count=1 -ldflags='-s -w'
 # RUNNER runs suites of tests, which it derives from the sources.
 RUNNER = CGO_ENABLED=0 $(GO) run ./test/internal/runner -go '$(GO)' -jobs $(JOBS) -packages '$(PKG)'
+# PACKAGING_TOOLS downloads and builds the tools of `make package` for test/install, which has no network.
+PACKAGING_TOOLS = for tool in nfpm go-licenses; do CGO_ENABLED=0 $(GO) tool -modfile=packaging/tools.mod -n $$tool >/dev/null; done
 
 .PHONY: help
 help:
@@ -129,12 +131,13 @@ else
 endif
 
 .PHONY: package
-package: ## build deb, rpm and tar packages for ARCHES into dist/
+package: ## build deb, rpm and tar packages for ARCHES into dist/, with checksums
 	hack/package.sh $(ARCHES)
 
 .PHONY: image
 image: ## build the Kubernetes driver's OCI image into dist/, without Docker; IMAGE=NAME:TAG names it
 	hack/image.sh dist/claudefs-image.tar $(IMAGE)
+	@hack/checksums.sh
 
 .PHONY: clean
 clean: ## remove build outputs
@@ -239,13 +242,13 @@ check-smb: ## run gcc's analyzer on the Samba module, and test its parsers under
 faults: deps deps-browser smb ## the long tests that make test-all skips, including install-test and s3-suite
 	@hack/deps.sh smb
 	@echo "== long tests"
-	CGO_ENABLED=0 $(GO) tool -modfile=packaging/tools.mod -n nfpm >/dev/null
+	$(PACKAGING_TOOLS)
 	@$(RUNNER) -harness-args '$(if $(filter short,$(ACCEPTANCE)),$(SHORT_FAULTS),-stress.time 2m -chaos.time 20s)' long
 
 .PHONY: install-test
 install-test: deps smb ## test the packages, go install, and the commands of the README and the manual (as root)
 	@echo "== installation"
-	CGO_ENABLED=0 $(GO) tool -modfile=packaging/tools.mod -n nfpm >/dev/null
+	$(PACKAGING_TOOLS)
 	CGO_ENABLED=0 $(TEST) -timeout 30m ./test/install
 
 .PHONY: s3-suite

@@ -31,6 +31,7 @@ if [[ -n ${PROGRAMS:-} ]]; then
   install "$PROGRAMS/cfs" "$PROGRAMS/cfs-csi" "$root/bin"
 else
   CGO_ENABLED=0 go build -trimpath -ldflags=-w -o "$root/bin/" ./cmd/cfs ./cmd/cfs-csi
+  CGO_ENABLED=0 hack/licenses.sh "$root/usr/share/doc/claudefs/licenses" ./cmd/cfs ./cmd/cfs-csi
 fi
 
 mkdir -p "${out%/*}"

@@ -2,6 +2,7 @@
 # Builds a deb, an rpm and a tar archive for each architecture into dist/. cfs-dev gets packages
 # of its own. So does cfs-query, which needs a C++ toolchain, for this machine's architecture only.
 # After "make smb", so does the Samba module: a deb for the installed version of Debian's Samba.
+# The packages include the licences of their dependencies, and dist/SHA256SUMS lists them all.
 #   usage: hack/package.sh ARCH...
 # VERSION overrides the packages' version.
 set -euo pipefail
@@ -61,6 +62,14 @@ packaging/manual.sh "$share/doc/claudefs"
 install -D -m 644 -t "$dev/lib/systemd/system" packaging/dev/*.service
 install -D -m 644 -t "$dev/share/doc/claudefs-dev/examples" packaging/dev/*.toml
 
+# add_licenses PACKAGE ARCH adds the licences of the commands in a package's tree.
+add_licenses() {
+  local tree=$work/$1_${VERSION}_linux_$2
+  local commands=("$tree"/bin/*)
+  install -D -m 644 -t "$tree/share/doc/$1" LICENSE
+  GOOS=linux GOARCH=$2 hack/licenses.sh "$tree/share/doc/$1/licenses" "${commands[@]/#*\//./cmd/}"
+}
+
 # pack PACKAGE ARCH CONFIG writes the three formats of the files in $work/PACKAGE_VERSION_linux_ARCH.
 pack() {
   local name=$1_${VERSION}_linux_$2 format
@@ -96,6 +105,8 @@ for arch; do
   cp -a "$dev" "$dev_tree"
   mkdir "$dev_tree/bin"
   mv "$tree/bin/cfs-dev" "$dev_tree/bin"
+  add_licenses claudefs "$arch"
+  add_licenses claudefs-dev "$arch"
   pack claudefs "$arch" nfpm.yaml
   pack claudefs-dev "$arch" nfpm-dev.yaml
 
@@ -103,8 +114,10 @@ for arch; do
   [[ ! -e bin/claudefs.so || -n ${SAMBA_SOURCE:-} ]] || pack_samba
   if hack/build-query.sh -trimpath; then
     install -D -t "$work/claudefs-query_${VERSION}_linux_$arch/bin" bin/cfs-query
+    CGO_ENABLED=1 add_licenses claudefs-query "$arch"
     pack claudefs-query "$arch" nfpm-query.yaml
   elif (($? != 3)); then
     exit 1
   fi
 done
+hack/checksums.sh

@@ -23,6 +23,7 @@ contents:
   - {src: share/fish/vendor_completions.d/*, dst: /usr/share/fish/vendor_completions.d/}
   - {src: share/zsh/site-functions/*, dst: /usr/share/zsh/vendor-completions/, packager: deb}
   - {src: share/zsh/site-functions/*, dst: /usr/share/zsh/site-functions/, packager: rpm}
+  - {src: share/doc/claudefs-dev, dst: /usr/share/doc/claudefs-dev, type: tree}
   - {src: share/doc/claudefs-dev/examples/*, dst: /etc/claudefs/, type: config|noreplace}
 scripts:
   postinstall: ../reload-units.sh

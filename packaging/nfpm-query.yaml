@@ -18,3 +18,4 @@ overrides:
   rpm: {depends: [claudefs, glibc, libstdc++]}
 contents:
   - {src: bin/cfs-query, dst: /usr/bin/cfs-query}
+  - {src: share/doc/claudefs-query, dst: /usr/share/doc/claudefs-query, type: tree}

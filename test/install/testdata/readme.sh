@@ -37,6 +37,7 @@ zgrep -F 'seed-nodes' /var/tmp/deb/usr/share/man/man8/cfs-server.8.gz
 zgrep -F 'cfs-query-top-users' /var/tmp/deb/usr/share/man/man8/cfs-query.8.gz
 zgrep -F 'cfs-admin-status' /var/tmp/deb/usr/share/man/man8/cfs-admin.8.gz
 
+bash test/install/testdata/notices.sh
 cmp packaging/needrestart.conf /etc/needrestart/conf.d/claudefs.conf
 
 # cfs-dev is in a package of its own.
