@@ -149,6 +149,7 @@ clean: ## remove build outputs
 lint: deps $(WEB_DEPS) ## go vet, staticcheck and shellcheck on the files added since the first release; checks of the build and the dashboard
 	@echo "== lint"
 	@hack/lint.sh
+	@CGO_ENABLED=0 $(GO) tool -modfile=hack/actionlint.mod actionlint .github/workflows/*.yml
 	@echo "== generated code, exported API, use from another module"
 	@$(RUNNER) -packages ./... build
 	@$(MAKE) check-smb
