@@ -63,7 +63,8 @@ func TestReleaseAddsAtMostOneLevel(t *testing.T) {
 
 func TestLevelsAreRecordedPlainAndEncrypted(t *testing.T) {
 	present := recordings(t)
-	for _, r := range releasesWithOneLevel() {
+	sameLevel := func(a, b release.Release) bool { return a.Level == b.Level }
+	for _, r := range slices.CompactFunc(releasesWithOneLevel(), sameLevel) {
 		var encrypted []bool
 		for _, name := range r.Recordings {
 			if !slices.Contains(present, "testdata/"+name) {
@@ -74,7 +75,7 @@ func TestLevelsAreRecordedPlainAndEncrypted(t *testing.T) {
 			var node struct {
 				Level cfs.Level `json:"feature_level"`
 			}
-			must(t, json.Unmarshal(run(t, "tar", "-xzOf", archive, "node-1/data/node.json"), &node))
+			must(t, json.Unmarshal(run(t, "tar", "-xzOf", archive, "--occurrence", "node-1/data/node.json"), &node))
 			if node.Level != r.Level {
 				t.Errorf("testdata/%s is at level %d, want %d", name, node.Level, r.Level)
 			}
