@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Follows the manual from bare hosts to an encrypted cluster, and through an import, a rolling
 # restart and a shutdown. It runs the blocks that begin with "# On HOST, ...". The sandbox has no
-# systemd or sshd, so two functions stand in for systemctl and scp.
+# systemd or sshd, so functions stand in for systemctl, scp and ssh.
 go build -o /usr/local/bin/ ./cmd/cfs
 export REPO=$PWD
 # shellcheck source=/dev/null
@@ -10,17 +10,21 @@ mkdir -p /backup /srv/projects /mnt/cfs
 head -c 8M /dev/urandom >/srv/projects/data
 mkdir -p /srv/projects/sub/.snapshots
 ln /srv/projects/data /srv/projects/sub/.snapshots/link
-declare -A number=([storage-1]=1 [storage-2]=2 [storage-3]=3 [client-1]=4)
+declare -A number=([storage-1]=1 [storage-2]=2 [storage-3]=3 [client-1]=4 [gpu-1]=5 [gpu-2]=6)
 for name in "${!number[@]}"; do
   add_host "${number[$name]}" "$name"
   ln -s "host${number[$name]}" "/var/tmp/$name"
   truncate -s 1G "/var/tmp/$name"/data/DRIVE-{1,2}
+  # shellcheck disable=SC2154 # hosts.sh sets host
+  echo "${host[${number[$name]}]}" >"/var/tmp/$name/pid"
+  on "${number[$name]}" mount -t tmpfs -o mode=755 tmpfs /var/lib/claudefs # Each host must enrol.
 done
 
 scp() {
   local destination=${*: -1}
   cp "${@:1:$#-1}" "/var/tmp/${destination%:/etc/claudefs/}/etc"
 }
+ssh() { nsenter -t "$(<"/var/tmp/$1/pid")" -n -u -m bash -ec "${*:2}"; }
 # systemctl runs the command of a packaged unit, and waits until it serves or has exited.
 systemctl() {
   local unit=${*: -1} command
@@ -35,7 +39,7 @@ systemctl() {
   echo $! >"$state.pid"
   if [[ $unit == *@mnt-cfs ]]; then await mountpoint /mnt/cfs; else await test -S /var/lib/cfs/node.sock; fi
 }
-export -f scp systemctl await
+export -f scp ssh systemctl await
 
 # follow PAGE runs each block of a page on its hosts. A block can use the functions of earlier ones.
 follow() {
@@ -53,6 +57,10 @@ follow() {
 }
 
 follow start/install.md
+for n in 5 6; do
+  on "$n" test -d /mnt/cfs/home
+  on "$n" cfs umount /mnt/cfs
+done
 await compgen -G '/backup/*.cfsbackup'
 for backup in /backup/*.cfsbackup; do
   on 1 cfs admin backup verify "$backup"
