@@ -25,7 +25,7 @@
 // The kernel caches attributes, entries and pages only under the client's leases. The daemon
 // invalidates them before the client acknowledges a recall (caches.go, entries.go), so a program
 // sees a change on another mount once that call has returned. The limits of this, and why it does
-// not deadlock, are in docs/dev/decisions/016-kernel-caches.md. After a suspension of the machine,
+// not deadlock, are in docs/dev/design/fuse.md. After a suspension of the machine,
 // the kernel also uses its caches for the rest of maxKernelTTL.
 //
 // A mounted snapshot is cached for as long as its one lease lasts, and needs no OPEN (snapshot.go).

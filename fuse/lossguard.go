@@ -23,7 +23,7 @@ var (
 )
 
 // lossGuard keeps a recovered mount from vouching for what its daemons have lost. The rules are in
-// docs/dev/decisions/062-what-a-recovered-mount-reports.md. A nil lossGuard allows everything.
+// docs/dev/design/client-failures.md. A nil lossGuard allows everything.
 type lossGuard struct {
 	b         backend // without the guard
 	unlocking *unlocking
