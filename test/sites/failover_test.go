@@ -119,4 +119,5 @@ func TestFailoverProcedures(t *testing.T) {
 	}
 	harness.Fsck(t, s.A)
 	harness.Fsck(t, s.B)
+	followManual(s, dir, "End replication")
 }
