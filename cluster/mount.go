@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/fusermount"
 	"github.com/claudefs/claudefs/internal/mountinfo"
 	"github.com/claudefs/claudefs/internal/scrape"
 )
@@ -206,7 +207,7 @@ func (m *Mount) mounted() bool {
 // detach takes a mount off whose daemon is dead.
 func (m *Mount) detach() error {
 	for m.mounted() {
-		if err := unix.Unmount(m.Point, unix.MNT_FORCE|unix.MNT_DETACH); err != nil {
+		if err := fusermount.Unmount(m.Point, unix.MNT_FORCE|unix.MNT_DETACH); err != nil {
 			return cfs.E("detach "+m.Point, cfs.KindOf(err), err)
 		}
 	}

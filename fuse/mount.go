@@ -23,6 +23,7 @@ import (
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/fuse/internal/pageflush"
 	"github.com/claudefs/claudefs/internal/fusehost"
+	"github.com/claudefs/claudefs/internal/fusermount"
 	"github.com/claudefs/claudefs/internal/mountinfo"
 )
 
@@ -241,7 +242,7 @@ func (s *Server) closeKernel() {
 // mountFD mounts and returns the connection to the kernel: as root by mount(2), for others by fusermount3.
 func mountFD(point string, cfg Config) (int, error) {
 	if os.Geteuid() != 0 {
-		return fusermount(point, cfg)
+		return fusermount.Mount(point, fusermountOptions(cfg))
 	}
 	// Not go-fuse's own mount(2), which leaves the descriptor open across exec: a child of the
 	// daemon would then keep the mount alive after it, and hang if it used it.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/fusermount"
 	"github.com/claudefs/claudefs/internal/mountinfo"
 )
 
@@ -206,22 +206,7 @@ func unmount(point string, lazy bool) error {
 	if lazy {
 		flags |= unix.MNT_DETACH
 	}
-	err := unix.Unmount(point, flags)
-	if !errors.Is(err, syscall.EPERM) || os.Geteuid() == 0 {
-		return err
-	}
-	args := []string{"-u", point}
-	if lazy {
-		args = []string{"-u", "-z", point}
-	}
-	out, err := exec.Command("fusermount3", args...).CombinedOutput()
-	if err != nil && strings.Contains(string(out), "busy") {
-		return syscall.EBUSY
-	}
-	if err != nil {
-		return fmt.Errorf("fusermount3: %s: %w", strings.TrimSpace(string(out)), err)
-	}
-	return nil
+	return fusermount.Unmount(point, flags)
 }
 
 // departurePoll is how often it is looked whether the mount has left its place.
