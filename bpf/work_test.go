@@ -71,6 +71,7 @@ func diskWrite(t *testing.T) {
 
 // ringSync makes some bytes durable through an io_uring.
 func ringSync(t *testing.T) {
+	testkit.NeedIOURing(t)
 	ring, err := iopath.NewRing(iopath.RingConfig{})
 	if err != nil {
 		t.Fatal(err)
@@ -87,9 +88,7 @@ func ringSync(t *testing.T) {
 
 // lookupInMount looks for a name that a mount of this process does not have.
 func lookupInMount(t *testing.T) {
-	if _, err := os.Stat("/dev/fuse"); err != nil {
-		testkit.Missing(t, "no FUSE: %v", err)
-	}
+	testkit.NeedFUSE(t)
 	dir := t.TempDir()
 	server, err := fs.Mount(dir, &fs.Inode{}, nil)
 	if err != nil {

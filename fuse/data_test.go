@@ -241,6 +241,7 @@ func TestDirectIO(t *testing.T) {
 // opened and read after it.
 func TestReadingBesideAsynchronousDirectWrites(t *testing.T) {
 	testkit.Slow(t)
+	testkit.NeedIOURing(t)
 	ring, err := iopath.NewRing(iopath.RingConfig{})
 	check(t, err)
 	defer ring.Close()

@@ -22,6 +22,7 @@ import (
 func needURing(t testing.TB) {
 	t.Helper()
 	testkit.NeedFUSE(t)
+	testkit.NeedIOURing(t)
 	if err := kernel.EnableURing(); err != nil {
 		t.Skip(err)
 	}

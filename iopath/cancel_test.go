@@ -26,6 +26,7 @@ func shapes() map[string]RingConfig {
 }
 
 func eachShape(t *testing.T, test func(t *testing.T, cfg RingConfig)) {
+	testkit.NeedIOURing(t)
 	for name, cfg := range shapes() {
 		t.Run(name, func(t *testing.T) { test(t, cfg) })
 	}

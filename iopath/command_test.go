@@ -19,6 +19,7 @@ import (
 
 func commandRing(t testing.TB, a *Arena) *Ring {
 	t.Helper()
+	testkit.NeedIOURing(t)
 	r, err := NewRing(RingConfig{Entries: engineEntries, Arena: a, Commands: true})
 	if cfs.KindOf(err) == cfs.Unsupported {
 		t.Skipf("no ring for commands here: %v", err)

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // recorder notes what a loop tells it, and stops when all is there.
@@ -28,6 +30,7 @@ func (r *recorder) done() {
 // run has begin work with a loop in a goroutine, and returns the loop's end.
 func runTestLoop(t *testing.T, want int, begin func(*Loop, *recorder) error) (*recorder, error) {
 	t.Helper()
+	testkit.NeedIOURing(t)
 	r := &recorder{want: want}
 	end := make(chan error, 1)
 	go func() {

@@ -24,6 +24,7 @@ func testRing(t testing.TB, a *Arena, entries int) *Ring {
 
 func mustRing(t testing.TB, cfg RingConfig) *Ring {
 	t.Helper()
+	testkit.NeedIOURing(t)
 	r, err := NewRing(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -32,6 +33,7 @@ func mustRing(t testing.TB, cfg RingConfig) *Ring {
 }
 
 func TestRing(t *testing.T) {
+	testkit.NeedIOURing(t)
 	testEngine(t, func(t *testing.T, a *Arena) Engine {
 		r := testRing(t, a, engineEntries)
 		if r.arena == nil {
@@ -43,11 +45,13 @@ func TestRing(t *testing.T) {
 
 // TestRingPlain is the suite without an arena, as where memory cannot be locked.
 func TestRingPlain(t *testing.T) {
+	testkit.NeedIOURing(t)
 	testEngine(t, func(t *testing.T, _ *Arena) Engine { return testRing(t, nil, engineEntries) })
 }
 
 // TestRingSingleIssuer is the suite on a ring that a thread owns.
 func TestRingSingleIssuer(t *testing.T) {
+	testkit.NeedIOURing(t)
 	testEngine(t, func(t *testing.T, a *Arena) Engine {
 		return mustRing(t, RingConfig{Entries: engineEntries, Arena: a, SingleIssuer: true})
 	})
@@ -55,6 +59,7 @@ func TestRingSingleIssuer(t *testing.T) {
 
 // TestRingPoll is the suite on a ring that polls what can be polled.
 func TestRingPoll(t *testing.T) {
+	testkit.NeedIOURing(t)
 	for _, owned := range []bool{false, true} {
 		testEngine(t, func(t *testing.T, a *Arena) Engine {
 			return mustRing(t, RingConfig{Entries: engineEntries, Arena: a, SingleIssuer: owned, Poll: true})
@@ -64,6 +69,7 @@ func TestRingPoll(t *testing.T) {
 
 // TestShards is the suite on several rings.
 func TestShards(t *testing.T) {
+	testkit.NeedIOURing(t)
 	testEngine(t, func(t *testing.T, a *Arena) Engine {
 		s, err := NewShards(3, RingConfig{Entries: engineEntries, Arena: a})
 		if err != nil {
@@ -84,6 +90,7 @@ func TestShards(t *testing.T) {
 // TestRingOldKernel goes without the newer setup flags, fixed files and the
 // muting of the eventfd.
 func TestRingOldKernel(t *testing.T) {
+	testkit.NeedIOURing(t)
 	q, err := setupQueues(engineEntries, 0)
 	if err != nil {
 		t.Fatalf("without the optional flags: %v", err)
@@ -108,6 +115,7 @@ func TestRingOldKernel(t *testing.T) {
 
 // TestSetupNewest asks for a flag that no kernel has.
 func TestSetupNewest(t *testing.T) {
+	testkit.NeedIOURing(t)
 	var text strings.Builder
 	optional := append([]optionalFlag{{1 << 30, "TOMORROW"}}, optionalFlags(RingConfig{SingleIssuer: true})...)
 	q, err := setupNewest(engineEntries, 0, optional, slog.New(slog.NewTextHandler(&text, nil)))

@@ -23,7 +23,7 @@ func benchRig(b *testing.B) (Device, *iopath.Arena) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	ring, err := iopath.NewRing(iopath.RingConfig{Arena: arena})
+	ring, err := iopath.NewEngine(iopath.RingConfig{Arena: arena})
 	if err != nil {
 		b.Fatal(err)
 	}

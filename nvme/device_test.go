@@ -22,7 +22,7 @@ import (
 type deviceRig struct {
 	t     testing.TB
 	arena *iopath.Arena
-	ring  *iopath.Ring
+	ring  iopath.Engine
 }
 
 // newDeviceRig makes a rig whose ring sends NVMe commands if asked for.
@@ -32,7 +32,7 @@ func newDeviceRig(t testing.TB, commands bool) *deviceRig {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ring, err := iopath.NewRing(iopath.RingConfig{Arena: arena, Entries: 64, Commands: commands})
+	ring, err := iopath.NewEngine(iopath.RingConfig{Arena: arena, Entries: 64, Commands: commands})
 	if commands && cfs.KindOf(err) == cfs.Unsupported {
 		arena.Close()
 		t.Skipf("no ring for commands here: %v", err)
@@ -467,6 +467,7 @@ func TestCommandRing(t *testing.T) {
 // loopDevice makes a block device of a file, or skips the test.
 func loopDevice(t *testing.T, file string, options ...string) string {
 	t.Helper()
+	testkit.NeedRoot(t)
 	args := append([]string{"--find", "--show", "--direct-io=on"}, options...)
 	out, err := exec.Command("losetup", append(args, file)...).CombinedOutput()
 	if err != nil {

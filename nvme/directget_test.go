@@ -5,9 +5,11 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestBeginGet(t *testing.T) {
+	testkit.NeedIOURing(t)
 	const size, off = 64 << 10, 8192
 	r, k := newRig(t), testKey(1)
 	l, uncached := r.log(r.device(8), LogOptions{}), r.log(r.device(8), LogOptions{CRCCacheBytes: 1})
@@ -43,6 +45,7 @@ func TestBeginGet(t *testing.T) {
 }
 
 func TestStartGetReadsUncachedChecksums(t *testing.T) {
+	testkit.NeedIOURing(t)
 	const size, off = 64 << 10, 8192
 	r, k := newRig(t), testKey(1)
 	l := r.log(r.device(8), LogOptions{CRCCacheBytes: 1})

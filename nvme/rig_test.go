@@ -34,14 +34,14 @@ func fewer(all, few int) int {
 type rig struct {
 	t     testing.TB
 	arena *iopath.Arena
-	ring  *iopath.Ring
+	ring  iopath.Engine
 }
 
 func newRig(t testing.TB) *rig {
 	t.Helper()
 	r := newSimRig(t)
 	var err error
-	if r.ring, err = iopath.NewRing(iopath.RingConfig{Arena: r.arena, Entries: 64}); err != nil {
+	if r.ring, err = iopath.NewEngine(iopath.RingConfig{Arena: r.arena, Entries: 64}); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {

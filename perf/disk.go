@@ -205,7 +205,7 @@ func whatIsThere(path string) string {
 	if where := mountedAt(path); where != "" {
 		return "the file system mounted at " + where
 	}
-	ring, err := iopath.NewRing(ringConfig(1, nil))
+	ring, err := iopath.NewEngine(ringConfig(1, nil))
 	if err != nil {
 		return unknown
 	}

@@ -14,17 +14,13 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/invariants"
-	"github.com/claudefs/claudefs/iopath"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // testEngines are those that can run here.
 func testEngines(t *testing.T) []string {
 	t.Helper()
-	ring, err := iopath.NewRing(iopath.RingConfig{Entries: 8})
-	if err != nil {
-		t.Skip("no io_uring: ", err)
-	}
-	ring.Close()
+	testkit.NeedIOURing(t)
 	return DefaultEngines()
 }
 

@@ -11,6 +11,7 @@ import (
 )
 
 func TestBenchFioBeside(t *testing.T) {
+	testkit.NeedIOURing(t)
 	if _, err := rawdisk.FindFio(); err != nil {
 		testkit.Missing(t, "%v", err)
 	}

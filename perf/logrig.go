@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"log/slog"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -41,7 +42,7 @@ type rigConfig struct {
 // logRig is a log with all that it stands on.
 type logRig struct {
 	arena *iopath.Arena
-	ring  *iopath.Ring // nil when the device is memory
+	ring  iopath.Engine // nil when the device is memory
 	dev   *countingDevice
 	log   *nvme.Log
 
@@ -63,10 +64,12 @@ func openRig(cfg rigConfig) (r *logRig, err error) {
 	dev := cfg.memory
 	if dev == nil {
 		ring := ringConfig(rigRingEntries, r.arena)
+		// A fallback to pread and pwrite changes the results, so its warning must reach the user.
+		ring.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		if st, err := os.Stat(cfg.path); err == nil {
 			ring.Commands = st.Mode()&os.ModeCharDevice != 0
 		}
-		if r.ring, err = iopath.NewRing(ring); err != nil {
+		if r.ring, err = iopath.NewEngine(ring); err != nil {
 			return r, err
 		}
 		if dev, err = nvme.OpenDevice(cfg.path, r.ring); err != nil {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // logReport is a report of puts, in which the device has a part of the time.
@@ -161,6 +162,7 @@ func TestJudgeFailedOnce(t *testing.T) {
 
 // What the machine lacks is no miss, but it is told.
 func TestUnmeasured(t *testing.T) {
+	testkit.NeedIOURing(t)
 	f, err := parseTargets("some.json", []byte(strings.ReplaceAll(ioTargets, `["native"]`, `["native", "fio"]`)))
 	if err != nil {
 		t.Fatal(err)

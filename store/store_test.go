@@ -103,7 +103,7 @@ func (r *rig) openLog(id cfs.DeviceID) *nvme.Log {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
 	r.must(err)
 	r.must(errors.Join(f.Truncate(deviceLen), f.Close()))
-	ring, err := iopath.NewRing(iopath.RingConfig{Arena: r.arena})
+	ring, err := iopath.NewEngine(iopath.RingConfig{Arena: r.arena})
 	r.must(err)
 	r.closers = append(r.closers, ring.Close)
 	dev, err := nvme.OpenDevice(path, ring)

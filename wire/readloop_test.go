@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/iopath"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -32,11 +33,6 @@ type directEcho struct {
 }
 
 func newDirectEcho(t *testing.T) *directEcho {
-	probe := readLoops{log: slog.Default()}
-	if probe.pick() == nil {
-		t.Skip("the kernel has no io_uring for a read loop")
-	}
-	probe.close()
 	f, err := os.Create(filepath.Join(t.TempDir(), "device"))
 	for seed := uint32(0); seed < declinedSeed && err == nil; seed++ {
 		_, err = f.Write(patterned(seed, cfs.BlockSize))
@@ -73,6 +69,12 @@ func (d *directEcho) BeginRead(_ context.Context, r *Request) *DirectRead {
 
 // withReadLoop runs a test with and without TLS.
 func withReadLoop(t *testing.T, test func(t *testing.T, d *directEcho, s *Server, dial func() *serialConn)) {
+	testkit.NeedIOURing(t)
+	probe := readLoops{log: slog.Default()}
+	if probe.pick() == nil {
+		t.Skip("the kernel has no io_uring for a read loop")
+	}
+	probe.close()
 	ca := newAuthority(t)
 	for name, sides := range map[string][2]*TLS{"plain": {}, "tls": {identified(t, ca, storageOf(1)), identified(t, ca, clientOf())}} {
 		t.Run(name, func(t *testing.T) {

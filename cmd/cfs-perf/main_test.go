@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/internal/testkit"
-	"github.com/claudefs/claudefs/iopath"
 	"github.com/claudefs/claudefs/perf"
 )
 
@@ -46,15 +45,6 @@ func mustRun(t *testing.T, args ...string) string {
 		t.Fatalf("%v: exit %d: %s", args, code, stderr)
 	}
 	return stdout
-}
-
-func needRing(t *testing.T) {
-	t.Helper()
-	ring, err := iopath.NewRing(iopath.RingConfig{Entries: 8})
-	if err != nil {
-		t.Skip("no io_uring: ", err)
-	}
-	ring.Close()
 }
 
 func TestUsage(t *testing.T) {
@@ -119,7 +109,7 @@ func TestUsage(t *testing.T) {
 }
 
 func TestFailures(t *testing.T) {
-	needRing(t)
+	testkit.NeedIOURing(t)
 	dir := t.TempDir()
 	path := filepath.Join(dir, "data")
 	if err := os.WriteFile(path, make([]byte, 1<<20), 0o600); err != nil {
@@ -148,7 +138,7 @@ func TestFailures(t *testing.T) {
 }
 
 func TestBenchIOOutput(t *testing.T) {
-	needRing(t)
+	testkit.NeedIOURing(t)
 	dir := t.TempDir()
 	args := []string{"bench", "io", "--device", filepath.Join(dir, "data"), "--size", "1MiB", "--engine", "native,pread", "--depth", "1,2", "--runtime", "10ms", "--rounds", "2"}
 	table := mustRun(t, append(args, "--profile", "cpu", "--profile-dir", dir)...)
@@ -173,7 +163,7 @@ func TestBenchIOOutput(t *testing.T) {
 }
 
 func TestUncleanOpen(t *testing.T) {
-	needRing(t)
+	testkit.NeedIOURing(t)
 	text := mustRun(t, "bench", "open", "--device", filepath.Join(t.TempDir(), "data"), "--records", "1000", "--segment-size", "1MiB", "--unclean", "--rounds", "1", "--json")
 	var rep perf.Report
 	if err := json.Unmarshal([]byte(text), &rep); err != nil {
@@ -187,7 +177,7 @@ func TestUncleanOpen(t *testing.T) {
 // clusterBench builds cfs, and makes a directory on a disk.
 func clusterBench(t *testing.T) (program, dir string) {
 	t.Helper()
-	needRing(t)
+	testkit.NeedIOURing(t)
 	testkit.NeedFUSE(t)
 	dir, err := os.MkdirTemp("/var/tmp", "cfs-perf-test-")
 	if err != nil {
@@ -293,7 +283,7 @@ const gateTargets = `{
 }`
 
 func TestGate(t *testing.T) {
-	needRing(t)
+	testkit.NeedIOURing(t)
 	for kind, want := range map[string]int{perf.KindHard: 1, perf.KindReport: 0} {
 		targets, dir := t.TempDir(), t.TempDir()
 		if err := os.WriteFile(filepath.Join(targets, "io.json"), []byte(strings.Replace(gateTargets, "KIND", kind, 1)), 0o600); err != nil {

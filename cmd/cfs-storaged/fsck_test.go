@@ -31,7 +31,7 @@ func makeDevice(t *testing.T) (path string, payload int64) {
 	must(os.Truncate(path, nvme.HeaderAreaBytes+nvme.MinSegments*(1<<20)))
 	arena, err := iopath.NewArena(2 * nvme.LogArenaBytes)
 	must(err)
-	ring, err := iopath.NewRing(iopath.RingConfig{Arena: arena})
+	ring, err := iopath.NewEngine(iopath.RingConfig{Arena: arena})
 	must(err)
 	dev, err := nvme.OpenDevice(path, ring)
 	must(err)
@@ -98,7 +98,7 @@ func TestFsckRefusals(t *testing.T) {
 	if err := os.WriteFile(blank, make([]byte, 2<<20), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	ring, err := iopath.NewRing(iopath.RingConfig{})
+	ring, err := iopath.NewEngine(iopath.RingConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}

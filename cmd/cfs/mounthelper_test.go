@@ -332,6 +332,7 @@ echo done
 // TestTransportIsChosen: root turns FUSE over io_uring on; where that cannot be done a mount works all the same and says so in
 // one line, unless it was asked for by name.
 func TestTransportIsChosen(t *testing.T) {
+	testkit.NeedIOURing(t)
 	needMount(t)
 	testkit.NeedPrograms(t, "unshare")
 	const param = "/sys/module/fuse/parameters/enable_uring"

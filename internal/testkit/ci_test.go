@@ -27,3 +27,15 @@ func TestCIMode(t *testing.T) {
 		}
 	}
 }
+
+func TestCISkipsOnlyForRemovedFeatures(t *testing.T) {
+	t.Setenv(ciEnv, "1")
+	t.Setenv(WithoutEnv, "fuse,root")
+	for feature, want := range map[string]string{"root": "skipped", "io_uring": "failed"} {
+		r := &outcomeRecorder{TB: t}
+		missingFeature(r, feature, "missing")
+		if r.outcome != want {
+			t.Errorf("a test that needs %s %s, want %s", feature, r.outcome, want)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package testkit
 import (
 	"os"
 	"os/exec"
+	"syscall"
 	"testing"
 )
 
@@ -10,7 +11,7 @@ import (
 func NeedRoot(t testing.TB) {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		Missing(t, "needs root")
+		missingFeature(t, "root", "needs root")
 	}
 }
 
@@ -20,9 +21,26 @@ func NeedFUSE(t testing.TB) {
 	NeedRoot(t)
 	dev, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
 	if err != nil {
-		Missing(t, "needs FUSE: %v", err)
+		missingFeature(t, "fuse", "needs FUSE: %v", err)
 	}
 	dev.Close()
+	// Root in a container may have the device, but no right to mount. With that right, a bind mount
+	// without a source fails with EINVAL.
+	if err := syscall.Mount("", "/", "", syscall.MS_BIND, ""); os.IsPermission(err) {
+		missingFeature(t, "fuse", "needs FUSE: mount: %v", err)
+	}
+}
+
+// NeedIOURing calls Missing unless the process may use io_uring. It is for tests of io_uring
+// itself. Other tests get their engine from iopath.NewEngine, which falls back.
+func NeedIOURing(t testing.TB) {
+	t.Helper()
+	// The probe avoids package iopath, so that a bug there fails tests instead of skipping them.
+	// A kernel that permits the call gets as far as rejecting its nil parameters.
+	const sysIOURingSetup = 425
+	if _, _, errno := syscall.Syscall(sysIOURingSetup, 0, 0, 0); errno != syscall.EFAULT {
+		missingFeature(t, "io_uring", "needs io_uring: %v", errno)
+	}
 }
 
 // NeedPrograms calls Missing unless all the programs are in PATH.

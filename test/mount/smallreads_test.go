@@ -16,6 +16,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
@@ -70,6 +71,7 @@ func (r *blockReader) read(thread, blocks int) error {
 }
 
 func TestSmallReadsShareRequests(t *testing.T) {
+	testkit.NeedIOURing(t)
 	if harness.InIdleChild(t) {
 		return
 	}
