@@ -38,6 +38,7 @@ inmount_up() {
   "$cfs" demo up --dir "$base/c" --device-size 4GiB ${CFS_DEMO_ARGS:-} >"$base/up.log" || { cat "$base/up.log" >&2; exit 1; }
   chmod 755 "$base/c"
   mnt=$base/c/mnt
+  mountpoint -q "$mnt" || { echo "$0: $(grep '^no mount' "$base/up.log")" >&2; exit 1; }
 }
 
 inmount_leader() {

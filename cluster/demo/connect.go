@@ -2,12 +2,9 @@ package demo
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"path/filepath"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/sdk"
@@ -20,22 +17,17 @@ const (
 	dialTimeout = time.Minute
 )
 
-// whyNoMount returns the reason why this process cannot mount, or "".
-func whyNoMount() string {
-	if os.Geteuid() != 0 {
-		return "not running as root"
+// chooseFrontEnd decides between a mount and the SDK.
+func (d *demo) chooseFrontEnd() (err error) {
+	// The steps on a mount use passthrough and eBPF, which need root.
+	d.noMount = "not running as root"
+	if os.Geteuid() == 0 {
+		d.noMount, err = whyNoMount(d.dir)
 	}
-	dev, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
-	if err != nil {
-		return fmt.Sprintf("FUSE is unavailable (%v)", err)
+	if d.opt.Keep && d.noMount != "" {
+		return cfs.Errorf("--keep", cfs.Permission, `cannot leave the cluster mounted: %s; use "cfs demo up" instead`, d.noMount)
 	}
-	defer dev.Close()
-	var caps [2]unix.CapUserData
-	err = unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &caps[0])
-	if err == nil && caps[0].Effective&(1<<unix.CAP_SYS_ADMIN) == 0 {
-		return "root lacks CAP_SYS_ADMIN here"
-	}
-	return ""
+	return err
 }
 
 // connect mounts the cluster, or connects an SDK client if the demo cannot mount.

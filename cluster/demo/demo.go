@@ -57,15 +57,15 @@ func Run(ctx context.Context, opt Options) (err error) {
 	if err := opt.check(); err != nil {
 		return err
 	}
-	d := &demo{opt: opt, out: &printer{w: opt.Out, terminal: opt.Terminal}, noMount: whyNoMount()}
-	if opt.Keep && d.noMount != "" {
-		return cfs.Errorf("--keep", cfs.Permission, "cannot leave the cluster mounted: %s", d.noMount)
-	}
+	d := &demo{opt: opt, out: &printer{w: opt.Out, terminal: opt.Terminal}}
 	if d.tools, err = findTools(ctx); err != nil {
 		return err
 	}
 	if d.dir, err = makeDir(opt.Dir); err != nil {
 		return err
+	}
+	if err := d.chooseFrontEnd(); err != nil {
+		return errors.Join(err, d.cleanUp(ctx, false))
 	}
 	steps := d.steps()
 	d.out.steps = len(steps)
@@ -261,8 +261,8 @@ func (d *demo) explain(err error) {
 // keep starts the management server, publishes the cluster and prints how to use it.
 func (d *demo) keep(ctx context.Context) error {
 	s := &cluster.Sites{A: d.cl}
-	err := errors.Join(startMgmt(ctx, d.cl), publish(ctx, s, d.opt.TLS))
-	d.out.text("\nThe cluster keeps running.\n" + instructions(s, d.opt.Binary))
+	err := errors.Join(startMgmt(ctx, d.cl), grantAccess(ctx, s, d.opt, "/"), publish(ctx, s, d.opt.TLS))
+	d.out.text("\nThe cluster keeps running.\n" + instructions(s, d.opt.Binary, d.noMount))
 	return err
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/sdk"
 )
 
 const (
@@ -22,25 +23,46 @@ const (
 	adminDir = "admin.identity"
 )
 
-// publish prepares a cluster that stays running for its users: it opens the mount to everyone, as
-// /tmp is, and writes envFile. Devices and keys stay readable only by root.
-func publish(ctx context.Context, s *cluster.Sites, tls bool) error {
-	const op = "prepare the demo cluster"
-	c := s.A
-	if err := errors.Join(makeSearchable(c.Dir()), os.Chmod(mountPoint(c), fs.ModeSticky|0o777)); err != nil {
-		return cfs.E(op, cfs.KindOf(err), err)
+// grantAccess enrols the administrator, and creates dirs in the cluster with the mode of /tmp.
+func grantAccess(ctx context.Context, s *cluster.Sites, opt Options, dirs ...string) error {
+	// User 0 owns the root directory. The SDK can act as that user without root or a mount.
+	cfg := sdk.Config{Servers: s.A.Addrs(), DisableTLS: !opt.TLS, User: &sdk.User{}, Logger: opt.Logger}
+	if opt.TLS {
+		cfg.IdentityDir = filepath.Join(s.A.Dir(), adminDir)
+		if err := enrolAdmin(ctx, s, cfg.IdentityDir); err != nil {
+			return err
+		}
 	}
-	second, err := publishSecondSite(ctx, s)
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	client, err := sdk.Dial(ctx, cfg)
 	if err != nil {
 		return err
 	}
-	text := envHeader + exportSite(c, "") + second
-	if tls {
-		identity := filepath.Join(c.Dir(), adminDir)
-		if err := enrolAdmin(ctx, s, identity); err != nil {
-			return err
+	for _, dir := range dirs {
+		err = errors.Join(err, client.MkdirAll(ctx, dir, 0o755), client.Chmod(ctx, dir, fs.ModeSticky|0o777))
+	}
+	return errors.Join(err, client.Close(ctx))
+}
+
+// publish lets every user enter the directories of the sites, and writes envFile. Devices and keys
+// stay readable only by their owner.
+func publish(ctx context.Context, s *cluster.Sites, tls bool) error {
+	const op = "prepare the demo cluster"
+	for _, site := range clustersOf(s) {
+		if err := makeSearchable(site.Dir()); err != nil {
+			return cfs.E(op, cfs.KindOf(err), err)
 		}
-		text += export("CFS_IDENTITY_DIR", identity) + "unset CFS_TLS\n"
+	}
+	c := s.A
+	text := envHeader + exportSite(c, "")
+	if s.B != nil {
+		text += exportSite(s.B, "_B")
+	} else {
+		text += "unset CFS_SERVER_B CFS_MOUNT_B\n"
+	}
+	if tls {
+		text += export("CFS_IDENTITY_DIR", filepath.Join(c.Dir(), adminDir)) + "unset CFS_TLS\n"
 	} else {
 		text += export("CFS_TLS", "off") + "unset CFS_IDENTITY_DIR\n"
 	}
@@ -84,12 +106,15 @@ func checkEnvFile(dir string) error {
 	return nil
 }
 
-// destroy removes the files of publish, and then the sites.
+// destroy removes the demo's own files, and then the sites.
 func destroy(s *cluster.Sites) error {
 	c := s.A
 	err := os.RemoveAll(filepath.Join(c.Dir(), adminDir))
 	if checkEnvFile(c.Dir()) == nil {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(c.Dir(), envFile)))
+	}
+	for _, site := range clustersOf(s) {
+		err = errors.Join(err, removePlaceholder(site))
 	}
 	return errors.Join(err, s.Destroy())
 }
@@ -105,21 +130,36 @@ func shellQuote(text string) string {
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
-// instructions tells the user how to use and stop a published cluster.
-func instructions(s *cluster.Sites, binary string) string {
+// instructions tells the user how to use and stop a published cluster. noMount is the reason why it
+// has no mount, or "".
+func instructions(s *cluster.Sites, binary, noMount string) string {
 	c := s.A
-	text := fmt.Sprintf("mounted:   %s\nservers:   %s\nuse it:    source %s; %s admin status\nstop it:   %[4]s demo down --dir %s\n",
-		mountPoint(c), c.AdminAddr(1), shellQuote(filepath.Join(c.Dir(), envFile)), shellQuote(binary), shellQuote(c.Dir()))
+	mount, buckets := "mounted:   "+mountPoint(c), filepath.Join(mountPoint(c), s3Name)
+	if noMount != "" {
+		mount, buckets = "no mount:  "+noMount, "the cluster's /"+s3Name
+	}
+	text := fmt.Sprintf("%s\nservers:   %s\nuse it:    source %s; %s admin status\nstop it:   %[4]s demo down --dir %s\n",
+		mount, c.AdminAddr(1), shellQuote(filepath.Join(c.Dir(), envFile)), shellQuote(binary), shellQuote(c.Dir()))
 	if s.B != nil {
-		text += fmt.Sprintf("site B:    %s; see %s admin replication status\n", mountPoint(s.B), shellQuote(binary))
+		where := mountPoint(s.B)
+		if noMount != "" {
+			where = s.B.AdminAddr(1)
+		}
+		text += fmt.Sprintf("site B:    %s; see %s admin replication status\n", where, shellQuote(binary))
 	}
 	if port := nfsPort(c); port != "" {
 		text += fmt.Sprintf("NFS:       mount -t nfs -o vers=4.1,port=%s 127.0.0.1:/ MOUNTPOINT\n", port)
 	}
 	if g := c.Gateway(s3Name); g != nil {
-		text += fmt.Sprintf("S3:        http://%s, with the keys in env; buckets are the directories in %s\n", g.Addr, filepath.Join(mountPoint(c), s3Name))
+		text += fmt.Sprintf("S3:        http://%s, with the keys in env; buckets are the directories in %s\n", g.Addr, buckets)
 	}
 	text += smbInstructions(c) + mgmtInstructions(c, binary)
+	if noMount != "" {
+		return text + noMountInstructions(c, binary)
+	}
+	if os.Geteuid() != 0 {
+		return text + "note:      other users cannot reach the mount, because it was made without root\n"
+	}
 	for dir := c.Dir(); dir != "/"; dir = filepath.Dir(dir) {
 		if info, err := os.Stat(dir); err == nil && info.Mode()&0o001 == 0 {
 			return text + fmt.Sprintf("note:      other users cannot reach the mount, because they cannot enter %s\n", dir)

@@ -32,12 +32,12 @@ func startMgmt(ctx context.Context, c *cluster.Cluster) error {
 	return nil
 }
 
-// loginPath returns the file with the login URL. Only root may read it, because an admin token can
-// make a server format any device.
+// loginPath returns the file with the login URL. Only its owner may read it, because an admin token
+// can make a server format any device.
 func loginPath(g *cluster.Gateway) string { return filepath.Join(g.StateDir(), "login-url") }
 
 // mgmtEnv returns the lines of envFile for the dashboard and "cfs query". For users other than
-// root, CFS_UI_URL has no token.
+// the owner, CFS_UI_URL has no token.
 func mgmtEnv(c *cluster.Cluster) string {
 	g := c.Gateway(mgmtName)
 	if g == nil {

@@ -2,12 +2,7 @@ package demo
 
 import (
 	"context"
-	"errors"
-	"io/fs"
-	"os"
-	"path/filepath"
 
-	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/verify/s3client"
 )
@@ -15,11 +10,7 @@ import (
 // s3Name is the name of the demo's S3 gateway, and of the directory that holds its buckets.
 const s3Name = "s3"
 
-func startS3(ctx context.Context, c *cluster.Cluster, m *cluster.Mount) error {
-	dir := filepath.Join(m.Point, s3Name)
-	if err := errors.Join(os.Mkdir(dir, 0o755), os.Chmod(dir, fs.ModeSticky|0o777)); err != nil {
-		return cfs.E("create the directory for buckets", cfs.KindOf(err), err)
-	}
+func startS3(ctx context.Context, c *cluster.Cluster) error {
 	_, err := c.StartS3(ctx, s3Name, "", "--export", "/"+s3Name)
 	return err
 }

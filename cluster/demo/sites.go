@@ -3,7 +3,6 @@ package demo
 import (
 	"context"
 	"errors"
-	"os"
 	"path/filepath"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -28,24 +27,31 @@ func startSites(ctx context.Context, opt Options) (*cluster.Sites, error) {
 	return s, nil
 }
 
-// publishSecondSite mounts site B once it has caught up, and returns its lines of envFile.
-func publishSecondSite(ctx context.Context, s *cluster.Sites) (string, error) {
+// clustersOf returns the one or two clusters of s.
+func clustersOf(s *cluster.Sites) []*cluster.Cluster {
 	if s.B == nil {
-		return "unset CFS_SERVER_B CFS_MOUNT_B\n", nil
+		return []*cluster.Cluster{s.A}
 	}
-	// The sync commits the mode that publish gave the root directory.
-	root, err := os.Open(mountPoint(s.A))
-	if err == nil {
-		err = errors.Join(root.Sync(), root.Close(), makeSearchable(s.B.Dir()))
-	}
+	return []*cluster.Cluster{s.A, s.B}
+}
+
+// mountSites mounts each site. If FUSE is unavailable, it writes placeholders and returns why.
+func mountSites(ctx context.Context, s *cluster.Sites) (noMount string, err error) {
+	noMount, err = whyNoMount(s.A.Dir())
 	if err != nil {
-		return "", cfs.E("prepare the second site", cfs.KindOf(err), err)
-	}
-	if err := s.Drain(ctx, cluster.DefaultStartTimeout); err != nil {
 		return "", err
 	}
-	_, err = s.B.Mount(ctx, MountName)
-	return exportSite(s.B, "_B"), err
+	for _, c := range clustersOf(s) {
+		if noMount == "" {
+			_, err = c.Mount(ctx, MountName)
+		} else {
+			err = writePlaceholder(c)
+		}
+		if err != nil {
+			return "", err
+		}
+	}
+	return noMount, nil
 }
 
 // enrolAdmin stores an administrator's certificate in dir. With two sites, it stores one for each

@@ -17,8 +17,9 @@ import (
 const downTimeout = 3 * time.Second
 
 // Up starts a cluster that outlives this process, mounts it at MountName in its directory, and
-// writes the file "env" there. It returns when the mount is usable. A failure leaves nothing
-// behind. With two sites, the gateways belong to the first.
+// writes the file "env" there. It returns when the cluster is usable. If FUSE is unavailable, the
+// cluster has no mount, and MountName is a regular file. A failure leaves nothing behind. With two
+// sites, the gateways belong to the first.
 func Up(ctx context.Context, opt Options) (err error) {
 	if err := checkEnvFile(opt.Dir); err != nil {
 		return err
@@ -30,6 +31,9 @@ func Up(ctx context.Context, opt Options) (err error) {
 	}
 	var smbModule string
 	if opt.SMB {
+		if os.Geteuid() != 0 {
+			return cfs.Errorf("--with smb", cfs.Permission, "Samba needs root")
+		}
 		if smbModule, err = cluster.SMBModule(ctx, opt.Binary); err != nil {
 			return err
 		}
@@ -40,19 +44,40 @@ func Up(ctx context.Context, opt Options) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := setUp(ctx, s, opt, smbModule); err != nil {
+		return errors.Join(err, destroy(s))
+	}
+	return nil
+}
+
+// setUp adds the mounts and gateways to running sites, and prints how to use them.
+func setUp(ctx context.Context, s *cluster.Sites, opt Options, smbModule string) error {
+	shared := []string{"/"}
+	if opt.S3 {
+		shared = append(shared, "/"+s3Name)
+	}
+	if err := grantAccess(ctx, s, opt, shared...); err != nil {
+		return err
+	}
+	if s.B != nil {
+		// Users can write to site B only after the new modes have arrived.
+		if err := s.Drain(ctx, cluster.DefaultStartTimeout); err != nil {
+			return err
+		}
+	}
 	c := s.A
-	m, err := c.Mount(ctx, MountName)
-	if why := whyNoMount(); err != nil && why != "" {
-		err = fmt.Errorf(`cannot mount: %s; "cfs demo" works without a mount: %w`, why, err)
+	noMount, err := mountSites(ctx, s)
+	if noMount != "" && opt.SMB {
+		return cfs.Errorf("--with smb", cfs.Unsupported, "Samba needs a mount, but %s", noMount)
 	}
 	if err == nil && opt.NFS {
 		_, err = startNFS(ctx, c)
 	}
 	if err == nil && opt.S3 {
-		err = startS3(ctx, c, m)
+		err = startS3(ctx, c)
 	}
 	if err == nil && opt.SMB {
-		err = startSMB(ctx, c, m, smbModule)
+		err = startSMB(ctx, c, c.MountOf(MountName), smbModule)
 	}
 	if err == nil && opt.Mgmt {
 		err = startMgmt(ctx, c)
@@ -61,9 +86,9 @@ func Up(ctx context.Context, opt Options) (err error) {
 		err = publish(ctx, s, opt.TLS)
 	}
 	if err != nil {
-		return errors.Join(err, destroy(s))
+		return err
 	}
-	fmt.Fprintf(opt.Out, "cluster %s: %d nodes of %d devices\n%s", c.ClusterID(), opt.Nodes, opt.Devices, instructions(s, opt.Binary))
+	fmt.Fprintf(opt.Out, "cluster %s: %d nodes of %d devices\n%s", c.ClusterID(), opt.Nodes, opt.Devices, instructions(s, opt.Binary, noMount))
 	return nil
 }
 

@@ -108,7 +108,10 @@ func (f *demoFlags) upCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "up",
 		Short: "start a local cluster, mount it at DIR/" + demo.MountName + " and write DIR/env",
-		Args:  cobra.NoArgs,
+		Long: `Starts a cluster on this machine with files as devices, mounts it at DIR/` + demo.MountName + `, and writes DIR/env
+for the shell's "source" command. Only --with smb needs root. If FUSE is unavailable, the cluster
+runs without a mount, and the command prints what works without one.`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := f.complete(cmd); err != nil {
 				return err
