@@ -23,6 +23,9 @@ DEMO  ?=
 # ACCEPTANCE=short uses the shortest faults and workloads that each test allows, and leaves out the
 # exhaustive tests and the suites that need a virtual machine, cfs-dev or other programs' clients.
 ACCEPTANCE ?=
+# What `make test-restricted` removes: root, fuse, io_uring or all. Each word is one run. The runs as
+# root come first, because only they add to the build cache.
+RESTRICT ?= io_uring fuse root all
 # The architectures that `make package` builds for.
 ARCHES ?= amd64 arm64
 # Where `make kubernetes` keeps its programs and images.
@@ -173,7 +176,7 @@ test-rest: ## run the tests that make test-all adds to make test
 
 .PHONY: acceptance
 acceptance: deps build ## the long tests: rolling upgrade, faults, linearizability, device crashes, NVMe and older kernels in a VM
-	@$(MAKE) faults $(if $(filter short,$(ACCEPTANCE)),,log devices dev-test race-slow sim-check takeovers scale-clients scale-namespace s3-clients backup-test smbtorture smb-client smb-chroot aws-test churn)
+	@$(MAKE) faults $(if $(filter short,$(ACCEPTANCE)),,test-restricted log devices dev-test race-slow sim-check takeovers scale-clients scale-namespace s3-clients backup-test smbtorture smb-client smb-chroot aws-test churn)
 
 .PHONY: gate
 gate: deps build ## measure against perf/targets/ci: fail on a missed limit or floor, print each missed target
@@ -232,6 +235,15 @@ units: ## the first half of make test-all: libraries and commands
 clusters: ## the second half of make test-all: clusters of processes with kernel mounts
 	@hack/deps.sh test
 	@$(RUNNER) clusters
+
+.PHONY: test-restricted
+test-restricted: ## run make test without io_uring, /dev/fuse, root, and all of them and namespaces; RESTRICT=io_uring|fuse|root|all selects one (as root)
+	@hack/deps.sh go
+	CGO_ENABLED=0 $(GO) list -deps -test ./... >/dev/null # The unprivileged user cannot download modules.
+	@for features in $(or $(RESTRICT),$(error test-restricted: RESTRICT is empty)); do \
+	  echo "== make test without $$features"; \
+	  CGO_ENABLED=0 $(GO) run ./test/internal/restrict -without "$$features" make test; \
+	done
 
 .PHONY: check-smb
 check-smb: ## run gcc's analyzer on the Samba module, and test its parsers under sanitizers
