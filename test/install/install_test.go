@@ -36,6 +36,12 @@ func TestInstallReadmeAndPackages(t *testing.T) {
 	runScript(t, workDir(t), "readme.sh")
 }
 
+func TestFirstStepsOnRestrictedMachines(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	runScript(t, workDir(t), "restricted.sh")
+}
+
 func TestInstallManual(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
@@ -51,7 +57,7 @@ func TestInstallWithGo(t *testing.T) {
 // workDir returns a directory on a disk, which becomes the sandbox's /var/tmp.
 func workDir(t *testing.T) string {
 	t.Helper()
-	testkit.NeedRoot(t)
+	testkit.NeedFUSE(t)
 	dir, err := os.MkdirTemp("/var/tmp", "cfs-install-")
 	if err == nil {
 		err = os.Chmod(dir, os.ModeSticky|0o777)

@@ -13,12 +13,10 @@ make() {
   *) command make "$@" ;;
   esac
 }
-# The commands are the indented lines outside fenced blocks.
-sed -n '/^\x60\{3\}/,//d; s/^    //p' README.md docs/start/{install,demo}.md >/var/tmp/readme-commands
+# The commands are the indented lines outside fenced blocks. restricted.sh runs the fenced ones.
+sed -n '/^\x60\{3\}/,//d; s/^    //p' README.md docs/start/install.md >/var/tmp/readme-commands
 # shellcheck source=/dev/null
-(source /var/tmp/readme-commands) | tee /var/tmp/readme-output
-grep -E '^HEALTH +healthy' /var/tmp/readme-output
-[[ ! -e /var/tmp/lab ]]
+(source /var/tmp/readme-commands)
 apt-get install -y ./dist/claudefs-*.deb
 
 version=$(dpkg-query -W -f '${Version}' claudefs)
