@@ -102,6 +102,22 @@ func (s *Server) Node(ctx context.Context) (*node.Node, error) {
 	}
 }
 
+// Running returns the server if it has started and has not exited, or else nil.
+func (s *Server) Running() *node.Node {
+	p := s.process.Load()
+	select {
+	case <-p.exited:
+		return nil
+	default:
+	}
+	select {
+	case <-p.serving:
+		return p.node
+	default:
+		return nil
+	}
+}
+
 // Err returns the error with which the server has exited, or nil if it has not.
 func (s *Server) Err() error {
 	p := s.process.Load()
