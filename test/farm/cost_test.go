@@ -22,17 +22,20 @@ import (
 const serverLabel = "server"
 
 // traffic returns the bytes that a server has sent and received.
-func (f *farm) traffic(n *node.Node) (bytes float64) {
+func (f *farm) traffic(n *node.Node) float64 { return f.metric(n, "claudefs_wire_bytes_total") }
+
+// metric returns the sum of all series of a server's counter or gauge.
+func (f *farm) metric(n *node.Node, name string) (sum float64) {
 	families, err := n.Registerer().(prometheus.Gatherer).Gather()
 	f.must(err)
 	for _, family := range families {
 		for _, m := range family.Metric {
-			if family.GetName() == "claudefs_wire_bytes_total" {
-				bytes += m.GetCounter().GetValue()
+			if family.GetName() == name {
+				sum += m.GetCounter().GetValue() + m.GetGauge().GetValue()
 			}
 		}
 	}
-	return bytes
+	return sum
 }
 
 // profiler takes CPU profiles. It must be created outside the simulation, whose clock would wait

@@ -41,6 +41,7 @@ const (
 // scenario is an event whose cost to the leader is divided among its operations.
 type scenario struct {
 	name, operation string
+	prepare         func(*job) // is not measured; may be nil
 	run             func(*job)
 	// operations is called after run, and checks the outcome. It returns the divisors of the CPU time
 	// and of the traffic.
@@ -63,13 +64,13 @@ func perCheckpointFile(j *job) (int, int) {
 }
 
 var scenarios = []scenario{
-	{"at rest", "a client or server for 20 s", func(*job) { time.Sleep(20 * time.Second) }, perMember},
-	{"job start", "an open", (*job).start, func(j *job) (int, int) { return j.clients * (libraryFiles + 1), j.clients * (libraryFiles + 1) }},
-	{"checkpoint", "a file", (*job).checkpoint, perCheckpointFile},
-	{"deletes", "a file", (*job).deleteCheckpoint, perCheckpointFile},
-	{"lost drive", "a client or server", (*job).loseDrive, (*job).checkRebuild},
-	{"new leader", "a client or server", (*job).loseLeader, (*job).checkElection},
-	{"lost rack", "a client or server; traffic also for each changed group", (*job).loseRack, (*job).checkRack},
+	{"at rest", "a client or server for 20 s", nil, func(*job) { time.Sleep(20 * time.Second) }, perMember},
+	{"job start", "an open", nil, (*job).start, func(j *job) (int, int) { return j.clients * (libraryFiles + 1), j.clients * (libraryFiles + 1) }},
+	{"checkpoint", "a file", nil, (*job).checkpoint, perCheckpointFile},
+	{"deletes", "a file", nil, (*job).deleteCheckpoint, perCheckpointFile},
+	{"lost drive", "a client or server", (*job).breakDrive, (*job).rebuildDrive, (*job).checkRebuild},
+	{"new leader", "a client or server", nil, (*job).loseLeader, (*job).checkElection},
+	{"lost rack", "a client or server; traffic also for each changed group", nil, (*job).loseRack, (*job).checkRack},
 }
 
 // TestFarm runs the scenarios in a farm and in a tenth of it.
@@ -110,6 +111,9 @@ func runScenarios(t *testing.T, p *profiler, s size) (results []result) {
 		j.prepare()
 		for _, sc := range scenarios {
 			j.before = j.await(idle)
+			if sc.prepare != nil {
+				sc.prepare(j)
+			}
 			r := result{cost: j.measure(p, sc.name, func() { sc.run(j) })}
 			cpu, bytes := sc.operations(j)
 			r.cpuEach, r.bytesEach = r.cpu.Seconds()/float64(cpu), r.bytes/float64(bytes)
@@ -197,16 +201,6 @@ func (j *job) deleteCheckpoint() {
 	time.Sleep(2 * time.Second)
 }
 
-// loseDrive stops a drive of the last server, which fails when it next stores its position in the
-// delete feed.
-func (j *job) loseDrive() {
-	s, c := j.Servers[j.servers-1], j.mounts[0].Client
-	s.Machine.Device(s.Config.Devices[0]).Stop()
-	j.must(put(j.t.Context(), c, cfs.RootIno, "scratch", checkpointBytes))
-	j.must(remove(j.t.Context(), c, cfs.RootIno, "scratch"))
-	time.Sleep(outAfter + 20*time.Second)
-}
-
 // changedGroups returns how many groups of a status differ from those before the scenario.
 func (j *job) changedGroups(now *admin.Status) (changed int) {
 	epochs := map[cfs.PGID]cfs.Epoch{}
@@ -219,16 +213,6 @@ func (j *job) changedGroups(now *admin.Status) (changed int) {
 		}
 	}
 	return changed
-}
-
-func (j *job) checkRebuild() (int, int) {
-	st, err := j.Admin.Status(j.t.Context())
-	j.must(err)
-	if !slices.ContainsFunc(st.Jobs, func(job admin.Job) bool { return job.Kind == "rebuild" && job.State == "done" }) {
-		j.t.Fatalf("the drive has not been rebuilt: %+v, %q", st.Jobs, st.Health.Problems)
-	}
-	j.t.Logf("%d groups have changed", j.changedGroups(st))
-	return perMember(j)
 }
 
 // loseLeader cuts the leader's power while each client runs df every second, and starts it again.
