@@ -33,7 +33,9 @@ func (k *Kernel) SetAttr(ctx context.Context, cred cfs.Cred, id cfs.Ino, mask cf
 		n.truncating = n.resizing
 		defer func() { n.resizing, n.truncating = false, false }()
 		var out gofuse.AttrOut
-		err := t.request("SETATTR", id, func(h gofuse.InHeader) gofuse.Status { return t.fs.SetAttr(t.killed, setAttrIn(h, mask, &to), &out) })
+		err := t.racingRequest("SETATTR", id, forcing(n), func(h gofuse.InHeader) gofuse.Status {
+			return t.fs.SetAttr(t.killed, setAttrIn(h, mask, &to), &out)
+		})
 		if err != nil {
 			if err == syscall.EINTR {
 				n.invalid = attrAll

@@ -12,6 +12,7 @@
 // The model has the behavior that cache coherence depends on:
 //
 //   - Attributes and directory entries, also absent ones, are cached until their timeouts.
+//   - A request can reach its handler late, so a later one can overtake it.
 //   - A reply can reach the caches late, so a notification can overtake it. The attributes in a
 //     reply to GETATTR, LOOKUP or READDIRPLUS are then discarded, and the old ones stay in use.
 //     Those in any other reply, and all entries, are stored regardless.

@@ -89,7 +89,11 @@ func (t *thread) open(n *inode, flags uint32) (*File, error) {
 		return nil, err
 	}
 	var out gofuse.OpenOut
-	err := t.request("OPEN", n.id, func(h gofuse.InHeader) gofuse.Status {
+	var r race
+	if flags&syscall.O_TRUNC != 0 {
+		r = forcing(n)
+	}
+	err := t.racingRequest("OPEN", n.id, r, func(h gofuse.InHeader) gofuse.Status {
 		return t.fs.Open(t.killed, &gofuse.OpenIn{InHeader: h, Flags: flags&^syscall.O_CREAT | largeFile}, &out)
 	})
 	if err != nil {
@@ -110,6 +114,9 @@ func (t *thread) newFile(n *inode, flags uint32, out gofuse.OpenOut) *File {
 	flags &^= syscall.O_CREAT | syscall.O_EXCL | syscall.O_TRUNC
 	return &File{k: t.Kernel, inode: n, cred: t.cred, flags: flags, open: out, owner: uint64(t.tid), refs: 1}
 }
+
+// Ino returns the file's inode number without a request.
+func (f *File) Ino() cfs.Ino { return f.inode.id }
 
 func (f *File) direct() bool { return f.open.OpenFlags&gofuse.FOPEN_DIRECT_IO != 0 }
 
@@ -134,7 +141,7 @@ func (f *File) unref(t *thread) {
 
 // release sends RELEASE or RELEASEDIR, which later requests can overtake.
 func (t *thread) release(n *inode, fh uint64, handler func(*gofuse.ReleaseIn)) {
-	delay := t.delay()
+	delay := t.pickDelay(t.cfg.ReplyDelay)
 	t.async(func(t *thread) {
 		_ = t.request("RELEASE", n.id, func(h gofuse.InHeader) gofuse.Status { // It fails after Unmount.
 			time.Sleep(delay)

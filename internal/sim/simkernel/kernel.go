@@ -21,9 +21,13 @@ type Config struct {
 	Seed uint64
 	// RequestTime is how long each request takes to reach its handler.
 	RequestTime time.Duration
+	// RequestDelay is the longest time that is added to that. One request in four is delayed.
+	RequestDelay time.Duration
 	// ReplyDelay is the longest time from a handler's return until its reply takes effect. One reply
 	// in four is delayed.
 	ReplyDelay time.Duration
+	// Assume shortens that delay in some races.
+	Assume Assumptions
 	// Old selects the protocol of Linux 6.1, which lacks FUSE_EXPIRE_ONLY and
 	// FUSE_DIRECT_IO_ALLOW_MMAP.
 	Old bool
@@ -43,15 +47,16 @@ type Kernel struct {
 	abort      func()
 	background sync.WaitGroup
 	renaming   rwLock          // held by a rename between directories
-	unlocked   notify.Notifier // fires when a page is unlocked or a lookup ends
+	unlocked   notify.Notifier // fires when a page is unlocked, a lookup ends or a reply arrives
 
-	mu        sync.Mutex
-	rng       *rand.Rand
-	inodes    map[cfs.Ino]*inode
-	version   uint64 // orders replies and changes of cached attributes
-	threads   map[uint32]*thread
-	lastTID   uint32
-	unmounted bool
+	mu          sync.Mutex
+	rng         *rand.Rand
+	inodes      map[cfs.Ino]*inode
+	version     uint64 // orders replies and changes of cached attributes
+	threads     map[uint32]*thread
+	lateReplies []*lateReply
+	lastTID     uint32
+	unmounted   bool
 }
 
 var _ fusehost.Kernel = (*Kernel)(nil)

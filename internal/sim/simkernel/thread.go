@@ -24,6 +24,7 @@ type thread struct {
 	cred   cfs.Cred
 	// retrying is set after ESTALE. Cached entries are then revalidated.
 	retrying bool
+	late     time.Duration // the delay of the last reply
 }
 
 // run calls body on a new thread.
@@ -92,19 +93,32 @@ func (t *thread) async(body func(*thread)) {
 // request calls a handler for an inode, and returns when the thread has the reply. The handler runs
 // without Kernel.mu.
 func (t *thread) request(op string, id cfs.Ino, handler func(gofuse.InHeader) gofuse.Status) error {
+	return t.racingRequest(op, id, race{}, handler)
+}
+
+// racingRequest is like request, for one that the daemon's Assumptions apply to.
+func (t *thread) racingRequest(op string, id cfs.Ino, r race, handler func(gofuse.InHeader) gofuse.Status) error {
 	if t.unmounted {
 		return syscall.ENOTCONN
 	}
 	h := gofuse.InHeader{NodeId: uint64(id)}
 	h.Uid, h.Gid, h.Pid = t.cred.UID, t.cred.GID, t.tid
-	delay := t.delay()
+	if delay := t.pickDelay(t.cfg.RequestDelay); delay > 0 {
+		t.mu.Unlock()
+		time.Sleep(delay)
+		t.mu.Lock()
+	}
+	if t.unmounted { // An aborted connection delivers no more requests.
+		return syscall.ENOTCONN
+	}
+	delay := t.pickDelay(t.cfg.ReplyDelay)
 	t.mu.Unlock()
 	time.Sleep(t.cfg.RequestTime)
 	t.trace(op, id)
 	status := handler(h)
 	t.trace(op+" reply", id, "status", status, "delay", delay)
-	time.Sleep(delay)
 	t.mu.Lock()
+	t.late = t.awaitReply(id, r, delay)
 	switch {
 	case t.unmounted:
 		return syscall.ENOTCONN
@@ -120,15 +134,7 @@ func (t *thread) trace(event string, id cfs.Ino, args ...any) {
 	}
 }
 
-// delay returns how long a thread waits for a CPU.
-func (k *Kernel) delay() time.Duration {
-	if k.cfg.ReplyDelay == 0 || k.rng.IntN(4) > 0 {
-		return 0
-	}
-	return time.Duration(k.rng.Int64N(int64(k.cfg.ReplyDelay)))
-}
-
-// waitWhile waits for a page or a lookup. It returns false if cancel is closed first.
+// waitWhile waits for a page, a lookup or a reply. It returns false if cancel is closed first.
 func (t *thread) waitWhile(cancel <-chan struct{}, busy func() bool) bool {
 	for ok := true; busy(); {
 		if !ok {
