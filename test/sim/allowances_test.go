@@ -30,12 +30,15 @@ func newAllowance(name string, percent float64) *allowance {
 
 var (
 	sessionLost  = newAllowance("a call failed or went unchecked after its client crashed, lost a session or was absent", 40)
-	noSpace      = newAllowance("a call failed on a full cluster", 50)
-	overQuota    = newAllowance("a call exceeded a quota", 35)
 	callTimedOut = newAllowance("a call timed out", 1)
 	callRefused  = newAllowance("a call failed with a transient error", 1)
 	gatewayRetry = newAllowance("a gateway asked for a retry", 1)
 	staleHandle  = newAllowance("an NFS read met a replaced file, and began again", 5)
+
+	// spaceAudit requires that the resource was exhausted during the call.
+	noSpace         = newAllowance("a call failed on full devices", 20)
+	noMetadataSpace = newAllowance("a call failed on a full metadata disk", 50)
+	overQuota       = newAllowance("a call exceeded a quota", 35)
 
 	// checkLosses requires the conflict.
 	changeSuperseded = newAllowance("a call failed because of a conflict during its mount's absence", 2)
@@ -107,10 +110,8 @@ func (r *run) allow(a *allowance) {
 // counts that allowance.
 func (r *run) excuses(err error) bool {
 	switch kind := cfs.KindOf(err); {
-	case kind == cfs.NoSpace && r.canFill():
-		r.allow(noSpace)
-	case kind == cfs.QuotaExceeded && (r.has("quota") || r.has("user quota")):
-		r.allow(overQuota)
+	case kind == cfs.NoSpace || kind == cfs.QuotaExceeded:
+		return errors.As(err, new(explainedError)) // The audit has counted the allowance.
 	case len(r.Faults) == 0 && r.Lasting == "":
 		return false
 	case errors.Is(err, errRetryLater):
@@ -128,6 +129,8 @@ func (r *run) excuses(err error) bool {
 func (p *plan) canFill() bool {
 	return p.has("fill") || p.has("full metadata disk") || p.has("all metadata disks full")
 }
+
+func (p *plan) hasQuotas() bool { return p.has("quota") || p.has("user quota") }
 
 func TestAllowancesAreCountedAndLimited(t *testing.T) {
 	rare := &allowance{"rare (1)", 1}

@@ -201,9 +201,9 @@ func startMappings(ctx context.Context, r *run) func(*mount) {
 	r.repeat(ctx, 2*time.Second, func(ctx context.Context, rng *rand.Rand) {
 		m := pick(rng, s.steady...)
 		err := m.withFile(ctx, c.dir, counterFile, os.O_RDONLY, func(f openFile) error {
-			err := c.awaitMapped(ctx, m, f.(kernelFile))
+			err := c.awaitMapped(ctx, m, unaudited(f).(kernelFile))
 			for i := 0; i < 3 && err == nil && c.increment(ctx, pick(rng, s.steady...)); i++ {
-				if err = c.awaitMapped(ctx, m, f.(kernelFile)); err == nil {
+				if err = c.awaitMapped(ctx, m, unaudited(f).(kernelFile)); err == nil {
 					r.world.Log.Info(mappingFollowed)
 				}
 			}

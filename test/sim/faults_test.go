@@ -316,8 +316,10 @@ func (t target) fillMetadataDisks(servers ...*testcluster.Server) func() {
 	for _, v := range servers {
 		v.Machine.Files().Fill(pick[int64](t.rng, 0, 8<<20))
 	}
+	freed := t.audit.diskFilled()
 	return func() {
 		defer release()
+		defer freed()
 		for _, v := range servers {
 			files := v.Machine.Files()
 			if files.Fill(math.MaxInt64); files.RanOutOfSpace() {

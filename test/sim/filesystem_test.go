@@ -31,6 +31,7 @@ type fileSystem interface {
 
 // openFile is a descriptor. See simkernel.File.
 type openFile interface {
+	Ino() cfs.Ino
 	Attr(ctx context.Context) (cfs.Attr, error)
 	ReadAt(ctx context.Context, p []byte, off uint64) (int, error)
 	WriteAt(ctx context.Context, p []byte, off uint64) (int, error)
@@ -65,7 +66,12 @@ type libraryFS struct {
 	client *client.Client
 }
 
-type libraryFile struct{ *vfs.File }
+type libraryFile struct {
+	*vfs.File
+	ino cfs.Ino
+}
+
+func (f libraryFile) Ino() cfs.Ino { return f.ino }
 
 func errorOf(_ any, err error) error { return err }
 
@@ -113,13 +119,13 @@ func (l libraryFS) SyncDir(ctx context.Context, dir cfs.Ino) error { return l.cl
 
 func (l libraryFS) Open(ctx context.Context, cred cfs.Cred, ino cfs.Ino, flags int) (openFile, error) {
 	f, err := l.FS.Open(ctx, cred, ino, flags)
-	return libraryFile{f}, err
+	return libraryFile{f, ino}, err
 }
 
 func (l libraryFS) OpenAt(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, flags int) (f openFile, err error) {
 	if flags&os.O_CREATE != 0 {
-		f, _, err := l.Create(ctx, cred, dir, name, 0o644, flags)
-		return libraryFile{f}, err
+		f, made, err := l.Create(ctx, cred, dir, name, 0o644, flags)
+		return libraryFile{f, made.Attr.Ino}, err
 	}
 	for range 3 { // The inode is stale if it was replaced after the lookup.
 		var attr cfs.Attr

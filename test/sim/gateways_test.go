@@ -119,7 +119,7 @@ func startGateways(ctx context.Context, r *run, dirName string, serve func(gatew
 	var gateways [2]frontEnd
 	for i := range gateways {
 		g := s.newGateway()
-		gateways[i] = frontEnd{serve(g), g.mount}
+		gateways[i] = frontEnd{auditedStore{serve(g), s.audit, dir}, g.mount}
 	}
 	anyFrontEnd := func(rng *rand.Rand) frontEnd {
 		if via := pick(rng, gateways[0], gateways[1], mounted(pick(rng, s.steady...))); !via.crashed.Load() {

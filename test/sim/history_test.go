@@ -26,7 +26,9 @@ func startLinearizability(ctx context.Context, r *run) func(*mount) {
 		clients = append(clients, m.client)
 	}
 	clients = append(clients, s.steady[0].client) // The fourth mostly reads.
-	h := &history{work: linear.NewWork(s.steady[0].mkdir(cfs.RootIno, "linear"), clients)}
+	dir := s.steady[0].mkdir(cfs.RootIno, "linear")
+	h := &history{work: linear.NewWork(dir, clients)}
+	h.work.Around = func(request func() error) error { return s.audit.check(newInode("a library call", root, dir), request) }
 	h.work.Pause = h.pause
 	r.history = h
 	r.workers.Go(func() { h.work.Run(ctx, r.Seed) })

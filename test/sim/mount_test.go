@@ -76,22 +76,26 @@ func (s *site) mountOn(start connector, cfg client.Config) *mount {
 		fs, err := vfs.New(within(callTimeout), m.client, vfs.Export{Squash: vfs.SquashNone})
 		s.must(err)
 		s.t.Cleanup(func() { _ = fs.Close(within(time.Second)) }) // The run may have left it cut off.
-		m.fileSystem = libraryFS{fs, m.client}
+		m.fileSystem = s.audit.wrap(libraryFS{fs, m.client})
 		return m
 	}
 	cfg.BlockThreads, cfg.Traces = true, optrace.New(0, 64)
 	m := s.connect(start, cfg)
 	log := s.world.Log.With("at", m.name)
-	kernel := simkernel.Config{Seed: s.Seed + uint64(m.session)<<32, RequestTime: s.RequestTime, ReplyDelay: s.ReplyDelay, Old: s.OldKernel, Logger: log}
+	kernel := simkernel.Config{
+		Seed: s.Seed + uint64(m.session)<<32, Old: s.OldKernel, Logger: log,
+		RequestTime: s.RequestTime, RequestDelay: s.RequestDelay, ReplyDelay: s.ReplyDelay,
+	}
 	if !s.ExposeKnownFaults {
 		kernel.OnMissedTruncation = func() { s.allow(missedTruncation) }
 		kernel.OnWrongRefusal = func() { s.allow(wrongRefusal) }
+		kernel.Assume = s.daemonAssumptions()
 	}
 	m.kernel = simkernel.New(kernel)
 	options := fuse.Options{Strict: s.Strict, CommitOnClose: s.CommitOnClose}
 	s.must(fuse.Simulate(fuse.Config{Client: m.client, Options: options, Logger: log}, m.kernel))
 	s.t.Cleanup(m.kernel.Unmount)
-	m.fileSystem = kernelFS{m.kernel}
+	m.fileSystem = s.audit.wrap(kernelFS{m.kernel})
 	return m
 }
 

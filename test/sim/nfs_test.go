@@ -84,6 +84,9 @@ func (s *nfsStore) write(ctx context.Context, file nfsclient.Handle, data []byte
 		return nil
 	}
 	verifier, err := s.Commit(ctx, file)
+	if errors.Is(err, nfsclient.ErrNoSpc) || errors.Is(err, nfsclient.ErrDQuot) {
+		s.run.violated("COMMIT failed with %q, but its data had been accepted", err)
+	}
 	if err == nil && len(slices.Compact(append(verifiers, verifier))) > 1 {
 		return errRetryLater
 	}

@@ -223,7 +223,7 @@ func (t *orderThread) flushThenMark(ctx context.Context) error {
 		return err
 	}
 	t.descriptors = append(t.descriptors, fd)
-	if err := errors.Join(t.write(ctx, f, fd, 0), fd.(duplicable).CloseDuplicate(ctx)); err != nil {
+	if err := errors.Join(t.write(ctx, f, fd, 0), unaudited(fd).(duplicable).CloseDuplicate(ctx)); err != nil {
 		return err
 	}
 	if t.job.history.flushed(f); t.rng.IntN(2) == 0 {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -8,10 +9,12 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/node"
+	"github.com/claudefs/claudefs/test/internal/release"
 )
 
 // layout is the number of servers, and the number of devices of each.
@@ -46,10 +49,11 @@ type plan struct {
 	ClientMemory int64 // the default is smallClient
 	// Library replaces the mounts with programs that link the client. Unlike a system call, it
 	// returns the cause of an error.
-	Library                 bool          `json:",omitempty"`
-	Strict, OldKernel       bool          `json:",omitempty"`
-	CommitOnClose           bool          `json:",omitempty"`
-	RequestTime, ReplyDelay time.Duration // see simkernel.Config
+	Library           bool `json:",omitempty"`
+	Strict, OldKernel bool `json:",omitempty"`
+	CommitOnClose     bool `json:",omitempty"`
+	// See simkernel.Config.
+	RequestTime, RequestDelay, ReplyDelay time.Duration
 	// ExposeKnownFaults disables the allowances that hide faults, or limits of the kernel.
 	ExposeKnownFaults bool `json:",omitempty"`
 
@@ -168,12 +172,16 @@ func (p *plan) pickOutage(rng *rand.Rand) {
 	p.Outage = time.Duration(seconds) * time.Second
 }
 
+// longestDelay is how long a thread may wait for a CPU: one period of a control group's CPU quota.
+const longestDelay = 100 * time.Millisecond
+
 // pickMounts prefers the defaults of a mount.
 func (p *plan) pickMounts(rng *rand.Rand) {
 	p.Mounts = pick(rng, 4, 4, 4, 4, 6, 16/len(p.Sites))
 	p.ClientMemory = pick[int64](rng, smallClient, largeClient)
 	p.WriteBehind, p.Strict, p.OldKernel = rng.IntN(4) > 0, rng.IntN(10) == 0, rng.IntN(6) == 0
-	p.ReplyDelay = pick(rng, 0, 300*time.Microsecond, 4*time.Millisecond, 4*time.Millisecond)
+	p.ReplyDelay = pick(rng, 0, 300*time.Microsecond, 4*time.Millisecond, 20*time.Millisecond, longestDelay, longestDelay)
+	p.RequestDelay = pick(rng, 0, p.ReplyDelay, p.ReplyDelay, p.ReplyDelay, longestDelay)
 	p.CommitOnClose = rng.IntN(12) == 0
 	if p.Library = rng.IntN(10) == 0; p.Library {
 		p.leaveOut("mappings")
@@ -186,14 +194,18 @@ func (p *plan) canUpgrade() bool {
 	return !slices.ContainsFunc(p.Sites, func(l layout) bool { return l.Servers == 1 })
 }
 
-// pickLevel starts some runs at the level of an earlier release, or at the previous level.
+// pickLevel starts some runs at the level of a release, if this build has a higher one.
 func (p *plan) pickLevel(rng *rand.Rand) {
-	if rng.IntN(4) > 0 || !p.canUpgrade() {
+	if rng.IntN(3) > 0 || !p.canUpgrade() {
 		return
 	}
-	if p.Level = cfs.MaxLevel - 1; len(p.Sites) == 1 {
-		p.Level = pick(rng, cfs.LevelBase, cfs.LevelScale, cfs.LevelScale, p.Level)
+	var levels []cfs.Level
+	for _, r := range release.All() {
+		if r.Level < cfs.MaxLevel && (len(p.Sites) == 1 || r.Level >= cfs.LevelReplication) {
+			levels = append(levels, r.Level)
+		}
 	}
+	p.Level = pick(rng, levels...)
 	p.Encrypt = p.Encrypt && p.Level >= cfs.LevelVolumes
 	needs := map[string]cfs.Level{"nfs": cfs.LevelGateways, "s3": cfs.LevelObjects, "tenants": cfs.LevelTenants, "data set": cfs.LevelVolumes}
 	p.Workloads = slices.DeleteFunc(p.Workloads, func(name string) bool { return p.Level < needs[name] })
@@ -218,7 +230,7 @@ func (p *plan) override(fields string) error {
 	switch {
 	case len(p.Sites) < 1 || len(p.Sites) > 2 || p.Mounts < 4:
 		return errors.New("want one or two Sites, and at least four Mounts")
-	case p.Duration < time.Second || min(p.ReplyDelay, p.RequestTime, p.DiskLatency, p.Outage) < 0:
+	case p.Duration < time.Second || min(p.ReplyDelay, p.RequestDelay, p.RequestTime, p.DiskLatency, p.Outage) < 0:
 		return errors.New("want times in nanoseconds: none negative, and a Duration of a second or more")
 	case p.Level != 0 && !p.canUpgrade():
 		return errors.New("a Level other than 0 needs two servers at each site")
@@ -251,4 +263,25 @@ func allKnown[T any](table map[string]T, keys ...string) error {
 func (p plan) String() string {
 	text, _ := json.Marshal(p) // It has no field that can fail.
 	return string(text)
+}
+
+func TestPlansStartAtEveryReleaseWithLongDelays(t *testing.T) {
+	type start struct {
+		level cfs.Level
+		sites int
+	}
+	seen := map[start]bool{}
+	for seed := range uint64(2000) {
+		if p := randomPlan(seed); min(p.RequestDelay, p.ReplyDelay) >= 100*time.Millisecond {
+			seen[start{cmp.Or(p.Level, cfs.MaxLevel), len(p.Sites)}] = true
+		}
+	}
+	for _, r := range release.All() {
+		if !seen[start{r.Level, 1}] {
+			t.Errorf("no plan starts one site at the level of %s", r.Version)
+		}
+		if got, want := seen[start{r.Level, 2}], r.Level >= cfs.LevelReplication; got != want {
+			t.Errorf("plans start two sites at the level of %s: %t, want %t", r.Version, got, want)
+		}
+	}
 }

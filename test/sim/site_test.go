@@ -28,6 +28,7 @@ type site struct {
 	spare   []*mount // replace it after a crash
 	mounts  []*mount // all of them
 	outage  *outage  // prepared for the fault of that name, or nil
+	audit   *spaceAudit
 
 	clockJumps [8]atomic.Int64 // by node ID
 	// weakServer has the one device that faults may damage, so that no data is beyond repair.
@@ -56,6 +57,7 @@ func newSite(r *run, name string, l layout) *site {
 		r.must(err)
 	}
 	s.weakServer = pick(r.rng, s.Servers...)
+	s.audit = startSpaceAudit(s)
 	return s
 }
 

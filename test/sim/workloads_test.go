@@ -99,7 +99,10 @@ func (m *mount) scramble(ctx context.Context, action string, a, b entry, rng *ra
 	case action == "fallocate" && m.kernel != nil:
 		err = m.withFile(ctx, a.dir, a.name, os.O_WRONLY, func(f openFile) error {
 			mode := pick[uint32](rng, 0, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE)
-			return f.(kernelFile).Allocate(ctx, mode, uint64(anySize(rng)), uint64(anySize(rng)))
+			off, size := uint64(anySize(rng)), uint64(anySize(rng))
+			return m.site.audit.check(newData("fallocate", f.Ino(), size), func() error {
+				return unaudited(f).(kernelFile).Allocate(ctx, mode, off, size)
+			})
 		})
 	case action == "rename":
 		err = m.Rename(ctx, root, a.dir, a.name, b.dir, b.name, 0)

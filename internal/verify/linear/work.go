@@ -102,6 +102,8 @@ func (w *World) saw(a *cfs.Attr) {
 type Work struct {
 	// Pause returns the time between two requests of a client. It may be replaced before Run.
 	Pause func(*rand.Rand) time.Duration
+	// Around calls request, and returns the error for Err. It may be replaced before Run.
+	Around func(request func() error) error
 
 	root    cfs.Ino
 	clients []*client.Client
@@ -121,7 +123,8 @@ type Work struct {
 // NewWork returns a workload that creates its worlds in root. Only Run uses the clients.
 func NewWork(root cfs.Ino, clients []*client.Client) *Work {
 	pause := func(rng *rand.Rand) time.Duration { return time.Duration(rng.Int64N(int64(2 * pace))) }
-	return &Work{Pause: pause, root: root, clients: clients, begun: time.Now()}
+	around := func(request func() error) error { return request() }
+	return &Work{Pause: pause, Around: around, root: root, clients: clients, begun: time.Now()}
 }
 
 // Clock returns the nanoseconds since NewWork, which are the times of the history.
@@ -223,7 +226,11 @@ func (w *Work) choose(wd *World, owner uint64, rng *rand.Rand) (in Input, ino cf
 // Do sends a request for the client with the given number, and records it. Only Link uses ino.
 func (w *Work) Do(ctx context.Context, id int, c *client.Client, wd *World, in Input, ino cfs.Ino) {
 	call := w.Clock()
-	out, err := perform(ctx, c, wd, in, ino)
+	var out Output
+	err := w.Around(func() (err error) {
+		out, err = perform(ctx, c, wd, in, ino)
+		return err
+	})
 	w.Record(id, in, out, call)
 	if err != nil {
 		w.mu.Lock()
