@@ -62,9 +62,10 @@ jobs:
       # The tests install Debian's Samba, Chromium and kernels.
       image: buildpack-deps:bookworm
       # They mount, create namespaces and use io_uring, and leave killed daemons for init to reap.
-      options: --privileged --init --shm-size 4g
+      options: --privileged --init
       # Device files and FUSE passthrough need a plain file system instead of the container's overlay.
-      volumes: [/tmp, /var/tmp]
+      # New loop devices appear only in the host's /dev.
+      volumes: [/tmp, /var/tmp, "/dev:/dev"]
     steps:
       - uses: actions/checkout@v6
         with:
