@@ -2,12 +2,23 @@ package client
 
 import (
 	"slices"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 )
 
 // SessionLive reports whether the cluster has confirmed the session within the last few seconds.
 func (c *Client) SessionLive() bool { return c.leases.Now() < c.leases.State().ExclusiveUntil }
+
+// InContactFor returns how long the client's read leases have been valid without a gap, or 0 if
+// they have expired. The leader has not taken the client for silent during that time.
+func (c *Client) InContactFor() time.Duration {
+	state, now := c.leases.State(), c.leases.Now()
+	if now >= state.ReadUntil {
+		return 0
+	}
+	return time.Duration(now - state.ReadSince)
+}
 
 // Backlog describes what a client still holds. The volumes are sorted, and are those that the
 // inodes were last known to be in.

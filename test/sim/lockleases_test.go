@@ -102,6 +102,9 @@ func TestSilentMountKeepsItsLockLeaseUntilItTimesOut(t *testing.T) {
 				}
 				start := time.Now()
 				s.wantLock(theirs, syscall.EAGAIN, 3*time.Second)
+				if away, other := j.client.InContactFor(), j.other.client.InContactFor(); away != 0 || other <= time.Since(start) {
+					s.violated("after a cut of %v, the mount reports %v of contact, and the other %v", time.Since(start), away, other)
+				}
 				s.must(theirs.SetLock(within(15*time.Second), wholeFile, true))
 				if waited := time.Since(start); waited < 9*time.Second {
 					s.violated("another mount got the lock after %v", waited)
@@ -111,6 +114,9 @@ func TestSilentMountKeepsItsLockLeaseUntilItTimesOut(t *testing.T) {
 				}
 				if j.comeBack(!inUse); !inUse {
 					s.wantLock(mine, syscall.EAGAIN, callTimeout)
+				}
+				if contact := j.client.InContactFor(); contact > time.Since(start)-9*time.Second {
+					s.violated("the mount reports %v of contact, which includes the cut", contact)
 				}
 			})
 		})

@@ -42,6 +42,7 @@ type LeaseState struct {
 	LeaseGen       uint64
 	ReadUntil      int64 // CLOCK_BOOTTIME at which the read leases expire, or 0
 	ExclusiveUntil int64 // the same for exclusive leases
+	ReadSince      int64 // when the read leases were last renewed after a gap
 }
 
 // Leases tracks the validity of the session's leases, and the recalls that are being served.
@@ -149,6 +150,9 @@ func (l *Leases) renew(leaseGen uint64, sent int64, lease time.Duration) {
 	}
 	next := *s
 	next.ExclusiveUntil = max(s.ExclusiveUntil, sent+int64(sessionTime))
+	if now := l.Now(); now >= s.ReadUntil {
+		next.ReadSince = now
+	}
 	if s.Epoch != 0 {
 		next.ReadUntil = max(s.ReadUntil, sent+int64(min(lease, leaseTime)))
 	}

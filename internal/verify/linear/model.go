@@ -61,6 +61,9 @@ type Output struct {
 	Outcome outcome
 	Value   uint64        // a tag or a register's value
 	Listing [names]uint64 // tags by name, 0 for none
+	// Silent is set for a busy lock. It has bit n set if the client of owner n was out of contact
+	// during the request.
+	Silent uint64
 }
 
 // dirState holds the tag of each name, or 0.
@@ -144,6 +147,9 @@ type lockState struct {
 	owner uint64 // 0 if the lock is free
 	// unconfirmed is set until a request of the owner has reported success.
 	unconfirmed bool
+	// lessee is the last owner, whose client may still have a lease on the lock. While that client is
+	// silent, the leader cannot know whether the lock is free, and refuses it.
+	lessee uint64
 }
 
 // lock is the model of a non-blocking lock.
@@ -156,13 +162,13 @@ func lock() porcupine.Model {
 			free := s.owner == 0 || own
 			switch {
 			case own && (i.Act == Unlock || i.Act == Undo && s.unconfirmed):
-				return o.Outcome == done || o.Outcome == unknown, lockState{}
+				return o.Outcome == done || o.Outcome == unknown, lockState{lessee: s.lessee}
 			case i.Act == Unlock || i.Act == Undo:
 				return o.Outcome == done || o.Outcome == unknown, s
 			case o.Outcome == busy:
-				return !free, s
+				return !free || o.Silent&(1<<s.lessee) != 0, s
 			case free:
-				return true, lockState{i.Value, o.Outcome == unknown && (!own || s.unconfirmed)}
+				return true, lockState{i.Value, o.Outcome == unknown && (!own || s.unconfirmed), i.Value}
 			}
 			return o.Outcome == unknown, s
 		},
@@ -180,6 +186,9 @@ func describe(in, out any) string {
 	case exists:
 		return text + " exists"
 	case busy:
+		if o.Silent != 0 {
+			return fmt.Sprintf("%s busy, silent %#b", text, o.Silent)
+		}
 		return text + " busy"
 	case unknown:
 		return text + " ?"

@@ -18,6 +18,11 @@ func TestModels(t *testing.T) {
 	one, two := Input{Act: Lock, Value: 1}, Input{Act: Lock, Value: 2}
 	timedOut := op(2, math.MaxInt64, one, Output{Outcome: unknown})
 	undo := op(2, math.MaxInt64, Input{Act: Undo, Value: 1}, Output{Outcome: unknown})
+	busyAfterUnlock := func(silent uint64) []porcupine.Operation {
+		return []porcupine.Operation{
+			op(0, 1, one, Output{}), op(2, 3, Input{Act: Unlock, Value: 1}, Output{}), op(4, 5, two, Output{Outcome: busy, Silent: silent}),
+		}
+	}
 	for _, c := range []struct {
 		what  string
 		model porcupine.Model
@@ -41,6 +46,9 @@ func TestModels(t *testing.T) {
 		{"held after a timeout, then undone", lock(), []porcupine.Operation{timedOut, undo, op(3, 4, two, Output{Outcome: busy}), op(5, 6, two, Output{})}, true},
 		{"undone, but granted before", lock(), []porcupine.Operation{op(0, 1, one, Output{}), timedOut, undo, op(5, 6, two, Output{})}, false},
 		{"undone, but granted since", lock(), []porcupine.Operation{timedOut, undo, op(3, 4, one, Output{}), op(5, 6, two, Output{})}, false},
+		{"busy after an unlock", lock(), busyAfterUnlock(0), false},
+		{"busy while the last owner is silent", lock(), busyAfterUnlock(1 << 1), true},
+		{"busy while another client is silent", lock(), busyAfterUnlock(1 << 3), false},
 		{"busy when it is free", lock(), []porcupine.Operation{op(2, 3, two, Output{Outcome: busy})}, false},
 	} {
 		if got := porcupine.CheckOperations(c.model, c.ops); got != c.legal {

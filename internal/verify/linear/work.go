@@ -120,7 +120,7 @@ type Work struct {
 	errs    []error
 }
 
-// NewWork returns a workload that creates its worlds in root. Only Run uses the clients.
+// NewWork returns a workload that creates its worlds in root. Run sends from the clients.
 func NewWork(root cfs.Ino, clients []*client.Client) *Work {
 	pause := func(rng *rand.Rand) time.Duration { return time.Duration(rng.Int64N(int64(2 * pace))) }
 	around := func(request func() error) error { return request() }
@@ -231,12 +231,25 @@ func (w *Work) Do(ctx context.Context, id int, c *client.Client, wd *World, in I
 		out, err = perform(ctx, c, wd, in, ino)
 		return err
 	})
+	if out.Outcome == busy {
+		out.Silent = w.silentSince(call, c)
+	}
 	w.Record(id, in, out, call)
 	if err != nil {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.errs = append(w.errs, fmt.Errorf("%d/%s: %s: %w", in.World, in.Part, describe(in, out), err))
 	}
+}
+
+// silentSince returns Output.Silent for a request that a client began at the given Clock.
+func (w *Work) silentSince(call int64, caller *client.Client) (owners uint64) {
+	for id, c := range w.clients {
+		if c != caller && c.InContactFor() <= time.Duration(w.Clock()-call) {
+			owners |= 1 << (id + 1)
+		}
+	}
+	return owners
 }
 
 // Record adds a request that began at the given Clock and has just ended.
