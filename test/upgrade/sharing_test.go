@@ -23,6 +23,10 @@ func TestSharingWithReleasedMounts(t *testing.T) {
 	testkit.Long(t)
 	testkit.NeedFUSE(t)
 	released := release.Get(t, "0.2.0").Build(t, "cfs")
+	// Build before mounting: with an empty cache, the builds can outlast harness.MountTimeout.
+	for _, r := range release.All() {
+		r.Build(t, "cfs")
+	}
 	if harness.InIdleChild(t) {
 		return
 	}
