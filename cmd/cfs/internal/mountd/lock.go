@@ -47,12 +47,39 @@ func mountDev(path string) (string, error) {
 	return fmt.Sprintf("%d-%d", st.Dev_major, st.Dev_minor), nil
 }
 
+// lockOwner returns the user whose directory holds the lock files. That is the effective user,
+// unless this process is root only in a user namespace and cannot write to root's directory.
+func lockOwner() int {
+	if uid := os.Geteuid(); uid != 0 {
+		return uid
+	}
+	dir := filepath.Dir(mountkeep.LockPath(""))
+	err := unix.Access(dir, unix.W_OK)
+	if err == unix.ENOENT {
+		err = unix.Access(filepath.Dir(dir), unix.W_OK)
+	}
+	if err == nil {
+		return 0
+	}
+	// The ID outside the namespace keeps the containers of different users apart in a shared /tmp.
+	// A kernel without this file has no user namespaces.
+	ranges, _ := os.ReadFile("/proc/self/uid_map")
+	for line := range strings.Lines(string(ranges)) {
+		var inside, outside int
+		if _, err := fmt.Sscan(line, &inside, &outside); err == nil && inside == 0 {
+			return outside
+		}
+	}
+	return 0
+}
+
 // lockPath returns the path of the lock file for a device number.
 func lockPath(dev string) string {
-	if os.Geteuid() == 0 {
+	uid := lockOwner()
+	if uid == 0 {
 		return mountkeep.LockPath(dev)
 	}
-	dir := filepath.Join(os.TempDir(), fmt.Sprintf("claudefs-%d", os.Geteuid()))
+	dir := filepath.Join(os.TempDir(), fmt.Sprintf("claudefs-%d", uid))
 	if run := os.Getenv("XDG_RUNTIME_DIR"); run != "" {
 		dir = filepath.Join(run, "claudefs")
 	}

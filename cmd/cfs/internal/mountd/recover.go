@@ -25,7 +25,7 @@ const exitTimeout = 3 * time.Second
 // keepDir is mountkeep.Dir for a lock file.
 func keepDir(lock string) string { return lock + ".d" }
 
-func (c *Config) recoverable() bool { return c.Transport == fuse.TransportDev && os.Geteuid() == 0 }
+func (c *Config) recoverable() bool { return c.Transport == fuse.TransportDev && lockOwner() == 0 }
 
 // saveSettings completes what a successor needs.
 func (d *Daemon) saveSettings() {
