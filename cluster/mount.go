@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"bufio"
 	"context"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -39,7 +41,7 @@ type Mount struct {
 }
 
 // Mount mounts the cluster at a directory called name inside the cluster's, with further arguments of
-// `cfs mount`, which Remount keeps.
+// `cfs mount`, which Remount keeps. The daemon logs to LogPath, even with --log-file.
 func (c *Cluster) Mount(ctx context.Context, name string, args ...string) (*Mount, error) {
 	op := "mount " + name
 	if name == "" || name != filepath.Base(name) || strings.HasPrefix(name, "node-") {
@@ -83,7 +85,7 @@ func (m *Mount) start(ctx context.Context) error {
 	}
 	argv := []string{
 		m.c.st.Binary, "mount", m.Point, "--server", strings.Join(m.c.Addrs(), ","),
-		"--metrics", m.Metrics, "--foreground",
+		"--metrics", m.Metrics, "--foreground", "--ready-fd=3",
 	}
 	identity, err := m.identityArgs(ctx)
 	if err != nil {
@@ -91,7 +93,13 @@ func (m *Mount) start(ctx context.Context) error {
 	}
 	argv = append(argv, identity...)
 	env := []string{"CFS_LOG_DIR=" + filepath.Dir(m.LogPath())} // Recovery files go there too.
-	m.Process, err = m.c.spawn.start(slices.Concat(argv, m.c.st.MountArgs, m.Args), env, m.LogPath(), m.c.spec.Detach)
+	report, daemonEnd, err := os.Pipe()
+	if err != nil {
+		return cfs.E(op, cfs.KindOf(err), err)
+	}
+	defer report.Close()
+	m.Process, err = m.c.spawn.start(slices.Concat(argv, m.c.st.MountArgs, m.Args), env, m.LogPath(), m.c.spec.Detach, daemonEnd)
+	daemonEnd.Close() // Otherwise the pipe would stay open after the daemon has exited.
 	if err != nil {
 		return err
 	}
@@ -100,33 +108,37 @@ func (m *Mount) start(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, mountTimeout)
 	defer cancel()
-	answer := make(chan error, 1)
-	for asked := false; ; {
-		select {
-		case err := <-answer:
-			if err != nil {
-				return cfs.E(op, cfs.KindOf(err), err)
-			}
-			m.c.log.Info("mounted", "point", m.Point, "pid", m.Process.PID)
-			return nil
-		case <-ctx.Done():
-			m.Process.kill() // which ends a call that the mount does not answer
-			m.detach()
-			return cfs.Errorf(op, cfs.Timeout, "%w; last lines of the daemon's log:\n%s", ctx.Err(), Tail(m.LogPath(), 8))
-		case <-time.After(pollInterval):
-		}
-		if !m.Process.alive() {
-			m.detach()
-			return m.Process.died(op)
-		}
-		if !asked && m.mounted() {
-			asked = true
-			go func() {
-				_, err := os.ReadDir(m.Point)
-				answer <- err
-			}()
-		}
+	ready := make(chan error, 1)
+	go func(daemon *process) { ready <- waitReady(ctx, daemon, report, m.Point) }(m.Process)
+	select {
+	case err = <-ready:
+	case <-ctx.Done():
+		err = cfs.Errorf(op, cfs.Timeout, "%w; last lines of the daemon's log:\n%s", ctx.Err(), Tail(m.LogPath(), 8))
 	}
+	if err != nil {
+		m.Process.kill() // This also ends a call that is blocked in the mount.
+		return errors.Join(err, m.detach())
+	}
+	m.c.log.Info("mounted", "point", m.Point, "pid", m.Process.PID)
+	return nil
+}
+
+// waitReady waits until daemon has reported its start on a pipe, and has served a request at point.
+func waitReady(ctx context.Context, daemon *process, report *os.File, point string) error {
+	op := "mount " + point
+	// The mount table is no proof, because a daemon can fail after mount(2). Every release writes
+	// this line once its start is complete.
+	if line, _ := bufio.NewReader(report).ReadString('\n'); line != "ok\n" {
+		// The daemon logs the reason as it exits.
+		if err := daemon.wait(ctx); err != nil {
+			return err
+		}
+		return daemon.died(op)
+	}
+	if _, err := os.ReadDir(point); err != nil {
+		return cfs.E(op, cfs.KindOf(err), err)
+	}
+	return nil
 }
 
 // Unmount takes the mount off and returns when its daemon, having written

@@ -64,18 +64,19 @@ func childEnv(extra ...string) []string {
 }
 
 // start runs argv with its output appended to logPath. Unless detach is set, the child gets SIGKILL
-// when this process exits. After SIGTERM, a mount would wait for servers that are gone.
-func (s *spawner) start(argv, env []string, logPath string, detach bool) (*process, error) {
+// when this process exits. After SIGTERM, a mount would wait for servers that are gone. The child
+// inherits files as descriptors 3 and up.
+func (s *spawner) start(argv, env []string, logPath string, detach bool, files ...*os.File) (*process, error) {
 	// A group of its own keeps a terminal's Ctrl-C from reaching it: the owner decides the order of death.
 	attr := &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if detach {
 		attr = &syscall.SysProcAttr{Setsid: true}
 	}
-	return s.startWith(argv, env, logPath, attr)
+	return s.startWith(argv, env, logPath, attr, files...)
 }
 
 // startWith is like start, but the caller chooses the attributes of the process.
-func (s *spawner) startWith(argv, env []string, logPath string, attr *syscall.SysProcAttr) (*process, error) {
+func (s *spawner) startWith(argv, env []string, logPath string, attr *syscall.SysProcAttr, files ...*os.File) (*process, error) {
 	op := "start " + strings.Join(argv, " ")
 	log, err := os.OpenFile(logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
@@ -86,6 +87,7 @@ func (s *spawner) startWith(argv, env []string, logPath string, attr *syscall.Sy
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = childEnv(env...)
 	cmd.SysProcAttr = attr
+	cmd.ExtraFiles = files
 	done := make(chan error)
 	s.work <- func() { done <- cmd.Start() }
 	if err := <-done; err != nil {
