@@ -118,6 +118,9 @@ func Start(ctx context.Context, spec Spec) (c *Cluster, err error) {
 // claimDir makes the directory, and refuses one that holds what could be mistaken for the cluster's.
 func claimDir(dir string, nodes int) error {
 	op := "start a cluster in " + dir
+	if strings.Contains(dir, ",") {
+		return cfs.Errorf(op, cfs.Usage, "the path must not contain a comma, which separates a server's devices")
+	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
@@ -133,7 +136,8 @@ func claimDir(dir string, nodes int) error {
 	return nil
 }
 
-// Load attaches to the cluster that was started in dir, by whomever.
+// Load attaches to the cluster that was started in dir. It returns cfs.Permission if another user
+// owns the state file, even if the caller is root.
 func Load(dir string, logger *slog.Logger) (*Cluster, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -448,7 +452,7 @@ func (c *Cluster) removeFiles() error {
 		return err
 	}
 	c.spawn.close()
-	os.Remove(c.spec.Dir) // fails, as it should, where somebody else has files in it
+	removeIfEmpty(c.spec.Dir)
 	return nil
 }
 

@@ -51,7 +51,8 @@ type conduitState struct {
 func newConduit(spec SitesSpec) (_ *Conduit, err error) {
 	binary, err := siblingBinary(spec.B.Binary, "cfs-conduit")
 	if err != nil {
-		return nil, errors.Join(err, removeIfEmpty(spec.A.Dir))
+		removeIfEmpty(spec.A.Dir)
+		return nil, err
 	}
 	dir := filepath.Join(spec.A.Dir, conduitName)
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -90,14 +91,14 @@ func newConduit(spec SitesSpec) (_ *Conduit, err error) {
 func loadConduit(a *Cluster) (*Conduit, error) {
 	c := &Conduit{dir: filepath.Join(a.Dir(), conduitName), detach: true, log: a.log}
 	path := filepath.Join(c.dir, conduitStateFile)
-	raw, err := os.ReadFile(path)
+	raw, err := readOwnFile(path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		return nil, nil
 	}
-	if err == nil {
-		err = json.Unmarshal(raw, &c.state)
-	}
 	if err != nil {
+		return nil, cfs.E("read "+path, cfs.KindOf(err), err)
+	}
+	if err := json.Unmarshal(raw, &c.state); err != nil {
 		return nil, cfs.E("read "+path, cfs.Corrupt, err)
 	}
 	c.spawn = newSpawner()
@@ -206,12 +207,13 @@ func (c *Conduit) destroy() error {
 		r.Release()
 	}
 	c.spawn.close()
-	return errors.Join(gone(os.RemoveAll(c.dir)), removeIfEmpty(filepath.Dir(c.dir)))
+	err := gone(os.RemoveAll(c.dir))
+	removeIfEmpty(filepath.Dir(c.dir))
+	return err
 }
 
-func removeIfEmpty(dir string) error {
-	if err := os.Remove(dir); !errors.Is(err, syscall.ENOTEMPTY) && !errors.Is(err, syscall.EBUSY) {
-		return gone(err)
-	}
-	return nil
+// removeIfEmpty removes a cluster's directory if it can. The user may have other files in it, or
+// may have chosen a symbolic link, a mount point or a shared directory.
+func removeIfEmpty(dir string) {
+	_ = syscall.Rmdir(dir) // os.Remove would unlink a symbolic link.
 }

@@ -3,9 +3,14 @@ package cluster
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
+	"io"
 	"io/fs"
 	"os"
+	"os/user"
 	"path/filepath"
+	"strconv"
+	"syscall"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -54,11 +59,46 @@ func writeJSON(path string, doc any) error {
 	return nil
 }
 
+// readOwnFile reads a state file, unless another user owns it. Such a file names programs to run,
+// processes to kill and paths to remove, so its author would gain the caller's privileges.
+func readOwnFile(path string) ([]byte, error) {
+	// This check covers symbolic links, and names the owner of a file that the caller cannot open.
+	if err := checkOwner(os.Lstat(path)); err != nil {
+		return nil, err
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	// The directory's owner may have replaced the file since the first check.
+	if err := checkOwner(f.Stat()); err != nil {
+		return nil, err
+	}
+	return io.ReadAll(f)
+}
+
+// checkOwner returns an error if a stat call has failed, or has found another user's file.
+func checkOwner(info fs.FileInfo, err error) error {
+	if err != nil {
+		return err
+	}
+	uid := int(info.Sys().(*syscall.Stat_t).Uid)
+	if uid == os.Geteuid() {
+		return nil
+	}
+	owner := fmt.Sprintf("uid %d", uid)
+	if u, err := user.LookupId(strconv.Itoa(uid)); err == nil {
+		owner = fmt.Sprintf("%s (%s)", u.Username, owner)
+	}
+	return cfs.Errorf("", cfs.Permission, "the cluster belongs to %s: run the command as that user", owner)
+}
+
 // loadState reads the state file of a cluster's directory.
 func loadState(dir string) (*state, error) {
 	path := filepath.Join(dir, StateFile)
 	op := "read " + path
-	raw, err := os.ReadFile(path)
+	raw, err := readOwnFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, cfs.Errorf(op, cfs.NotFound, "no cluster was started in %s", dir)
 	}
