@@ -285,6 +285,9 @@ func (d *demo) cleanUp(ctx context.Context, orderly bool) error {
 	os.RemoveAll(filepath.Join(d.dir, sdkIdentityDir))
 	os.Remove(filepath.Join(d.dir, "fresh"))
 	os.RemoveAll(filepath.Join(d.dir, cacheDirName))
+	if _, linkErr := os.Readlink(d.dir); linkErr == nil {
+		return err // The symbolic link is the user's.
+	}
 	if rerr := os.Remove(d.dir); rerr != nil && !errors.Is(rerr, os.ErrNotExist) && err == nil {
 		err = cfs.E("remove "+d.dir, cfs.KindOf(rerr), rerr)
 	}

@@ -83,18 +83,43 @@ func publish(ctx context.Context, s *cluster.Sites, tls bool) error {
 
 func mountPoint(c *cluster.Cluster) string { return filepath.Join(c.Dir(), MountName) }
 
-// makeSearchable lets every user enter dir.
+// makeSearchable lets every user enter dir, if the caller may change its mode.
 func makeSearchable(dir string) error {
 	info, err := os.Stat(dir)
 	if err != nil {
 		return err
 	}
-	return os.Chmod(dir, info.Mode()|0o011)
+	err = os.Chmod(dir, info.Mode()|0o011)
+	if errors.Is(err, fs.ErrPermission) {
+		return nil // The owner of a shared directory decides who enters it.
+	}
+	return err
 }
 
 // exportSite returns the lines of envFile for a site's servers and mount.
 func exportSite(c *cluster.Cluster, suffix string) string {
 	return export("CFS_SERVER"+suffix, strings.Join(c.Addrs(), ",")) + export("CFS_MOUNT"+suffix, mountPoint(c))
+}
+
+// checkDir returns an error if opt.Dir has files that the demo would overwrite or later remove.
+func checkDir(opt Options) error {
+	if _, err := os.Lstat(filepath.Join(opt.Dir, cluster.StateFile)); err == nil {
+		return nil // The files belong to a cluster, and cluster.Start says how to remove it.
+	}
+	names := []string{adminDir, "faults"} // Destroying a cluster removes its fault directory.
+	for _, name := range []string{MountName, MountName + ".log", MountName + ".identity"} {
+		names = append(names, name)
+		if opt.TwoSites {
+			names = append(names, filepath.Join(cluster.SiteB, name))
+		}
+	}
+	for _, name := range names {
+		path := filepath.Join(opt.Dir, name)
+		if _, err := os.Lstat(path); err == nil {
+			return cfs.Errorf(path, cfs.Exists, "already exists, and the demo needs this name: move it away or choose another --dir")
+		}
+	}
+	return checkEnvFile(opt.Dir)
 }
 
 // checkEnvFile returns an error if dir has a file named envFile that the demo did not write.

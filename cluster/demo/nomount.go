@@ -71,7 +71,8 @@ func removePlaceholder(c *cluster.Cluster) error {
 	if c.MountOf(MountName) != nil {
 		return nil // Opening a mount blocks while its servers are down.
 	}
-	if text, _ := os.ReadFile(mountPoint(c)); string(text) != placeholderText {
+	// Root can overwrite the content. The file is still the demo's, because checkDir found none.
+	if info, err := os.Lstat(mountPoint(c)); err != nil || !info.Mode().IsRegular() {
 		return nil
 	}
 	return os.Remove(mountPoint(c))

@@ -21,7 +21,7 @@ const downTimeout = 3 * time.Second
 // cluster has no mount, and MountName is a regular file. A failure leaves nothing behind. With two
 // sites, the gateways belong to the first.
 func Up(ctx context.Context, opt Options) (err error) {
-	if err := checkEnvFile(opt.Dir); err != nil {
+	if err := checkDir(opt); err != nil {
 		return err
 	}
 	if opt.S3 {

@@ -61,8 +61,14 @@ late_failure() {
   nothing_remains
 }
 
+# The directory belongs to root, so the user can neither change its mode nor remove it.
+in_shared_directory() {
+  cfs demo up --dir /var/tmp/shared --nodes 1
+  cfs demo down --dir /var/tmp/shared
+}
+
 export lab
-export -f nothing_remains down with_mount without_mount late_failure
+export -f nothing_remains down with_mount without_mount late_failure in_shared_directory
 shell=(bash -euxo pipefail -c)
 with_mount
 late_failure
@@ -70,6 +76,11 @@ restrict -without io_uring "${shell[@]}" with_mount
 restrict -without root "${shell[@]}" 'with_mount; late_failure'
 restrict -without fuse "${shell[@]}" without_mount
 restrict -without all "${shell[@]}" 'without_mount; late_failure'
+# Root of a rootless container can mount, but cannot write to /run.
+restrict -without root unshare -Urm "${shell[@]}" with_mount
+mkdir -m 1777 /var/tmp/shared
+restrict -without root "${shell[@]}" in_shared_directory
+rmdir /var/tmp/shared
 # A container can have the device without the right to mount.
 setpriv --bounding-set -sys_admin "${shell[@]}" without_mount
 
