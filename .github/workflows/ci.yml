@@ -85,7 +85,12 @@ jobs:
       - name: Run the step
         env:
           STEP: ${{ matrix.step }}
-        run: .ci/run "$STEP"
+        run: |
+          # Without VERSION, packages are versioned as development builds.
+          if [[ $GITHUB_REF == refs/tags/v* && $STEP == package ]]; then
+            export VERSION=${GITHUB_REF_NAME#v}
+          fi
+          .ci/run "$STEP"
       - name: Keep the packages, if the step has built any
         uses: actions/upload-artifact@v6
         with:
