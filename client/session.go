@@ -61,7 +61,7 @@ func (c *Client) freeSpace(ctx context.Context, wait bool) error {
 		return nil
 	}
 	defer c.holds.wait(ctx)
-	return c.queue.AwaitAll(ctx)
+	return c.queue.AwaitAllToWrite(ctx)
 }
 
 // NodeAddrs returns the addresses of the servers in the cluster map.

@@ -46,8 +46,9 @@ type closedData struct {
 	unstartedBytes int64
 	closedBytes    int64
 	risks          [NeedsOthers + 1]int // barriers of each kind; a blocked one is also MayBlock
-	stalls         uint64               // how often a full cluster has blocked the first entry
+	stalls         uint64               // how often full devices have blocked the first entry
 	stallsNotified uint64
+	metadataStalls uint64    // how often the queue has lagged while the metadata disks were full
 	nextPoll       time.Time // of a queue that lags
 	late           lateCalls
 }
@@ -175,8 +176,9 @@ func (q *Queue) pollLocked(now time.Time) time.Time {
 	case !q.lagsBy(maxLag):
 		return q.order[0].added.Add(maxLag)
 	case !now.Before(q.nextPoll):
-		if q.nextPoll = now.Add(maxLag); q.cfg.MetadataFull() {
-			q.stalls++
+		q.nextPoll = now.Add(maxLag)
+		if q.cfg.MetadataFull() {
+			q.metadataStalls++
 		}
 		q.moved.Notify()
 	}
@@ -193,7 +195,7 @@ func (q *Queue) mayOvertakeLocked() bool {
 func (q *Queue) Throttle(ctx context.Context) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.waitLocked(ctx, true, func() bool {
+	return q.waitLocked(ctx, onFullDevices, func() bool {
 		if q.closedBytes <= q.cfg.MaxClosedBytes && len(q.order) < maxQueued && !q.lagsBy(maxLag) {
 			return true
 		}

@@ -28,9 +28,9 @@
 // An entry is sent after its dependencies, or after them in the same command. So the queue never
 // waits for another client's exclusive or range lease, and neither does the return of a lease.
 //
-// If a barrier's data is lost, the changes behind it fail; see also [Queue.FailAfter]. If a full
-// cluster blocks it, syncs and changes of names get cfs.NoSpace, and after [OvertakeAfter] removals
-// go ahead of it.
+// If a barrier's data is lost, the changes behind it fail; see also [Queue.FailAfter]. If full
+// devices block it, syncs and changes of names get cfs.NoSpace. If full metadata disks do, only new
+// changes fail, and syncs wait. In both cases, removals go ahead of it after [OvertakeAfter].
 //
 // # Deadlines
 //

@@ -40,7 +40,7 @@ func (q *Queue) Admit(ctx context.Context, d Direct) (leave func(), err error) {
 		return e.state != finished && (e.barrier == nil || !d.Deletes || e.barrier.ino != d.Victim)
 	}
 	if !slices.ContainsFunc(d.Ops, changesName) {
-		err = q.awaitLocked(ctx, false, func() uint64 { return q.lastLocked(d.Inodes...) })
+		err = q.awaitLocked(ctx, never, func() uint64 { return q.lastLocked(d.Inodes...) })
 	} else if err = q.late.check(); err == nil && slices.ContainsFunc(q.order, holdsUp) {
 		err = q.passGateLocked(ctx, &Entry{Ops: d.Ops, Victim: d.Victim})
 	}
@@ -66,7 +66,11 @@ func changesName(op cfs.Op) bool {
 func (q *Queue) passGateLocked(ctx context.Context, gate *Entry) error {
 	q.appendLocked(gate, kindGate)
 	q.makeDueLocked(gate.num)
-	err := q.waitLocked(ctx, !gate.removes(), func() bool { return gate.state == finished || gate.err != nil })
+	fail := onAnyFullDisk
+	if gate.removes() {
+		fail = never
+	}
+	err := q.waitLocked(ctx, fail, func() bool { return gate.state == finished || gate.err != nil })
 	if gate.state = finished; gate.num > q.done {
 		q.dropFinishedLocked()
 	}
@@ -76,21 +80,29 @@ func (q *Queue) passGateLocked(ctx context.Context, gate *Entry) error {
 	return gate.err
 }
 
-// Await waits for the changes to an inode. Like AwaitAll, it fails if the cluster is full.
+// Await waits for the changes to an inode. Like AwaitAll, it fails if the devices are full.
 func (q *Queue) Await(ctx context.Context, i cfs.Ino) error {
 	if !q.HasChanges() {
 		return nil
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.awaitLocked(ctx, true, func() uint64 { return q.last[i].any })
+	return q.awaitLocked(ctx, onFullDevices, func() uint64 { return q.last[i].any })
 }
 
 // AwaitAll waits for all changes and barriers.
 func (q *Queue) AwaitAll(ctx context.Context) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.awaitLocked(ctx, true, func() uint64 { return q.next })
+	return q.awaitLocked(ctx, onFullDevices, func() uint64 { return q.next })
+}
+
+// AwaitAllToWrite is AwaitAll for a write that has not been accepted yet. It also fails if the
+// metadata disks are full.
+func (q *Queue) AwaitAllToWrite(ctx context.Context) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.awaitLocked(ctx, onAnyFullDisk, func() uint64 { return q.next })
 }
 
 // AwaitQuery waits for the changes that could affect a query's answer.
@@ -100,7 +112,7 @@ func (q *Queue) AwaitQuery(ctx context.Context, query *cfs.Query) error {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.awaitLocked(ctx, false, func() uint64 {
+	return q.awaitLocked(ctx, never, func() uint64 {
 		switch query.Kind {
 		case cfs.QueryExtents:
 			return q.last[query.Ino].content
@@ -122,7 +134,7 @@ func (q *Queue) AwaitQuery(ctx context.Context, query *cfs.Query) error {
 func (q *Queue) AwaitRoom(ctx context.Context) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.waitLocked(ctx, false, func() bool { return len(q.order) < maxQueued || q.risks[MayBlock] > 0 })
+	return q.waitLocked(ctx, never, func() bool { return len(q.order) < maxQueued || q.risks[MayBlock] > 0 })
 }
 
 func (q *Queue) lastLocked(inos ...cfs.Ino) (num uint64) {
@@ -149,29 +161,51 @@ func (q *Queue) lastForLookupLocked(dir cfs.Ino, name string) uint64 {
 	return 0
 }
 
+// failMode says when a wait for a blocked queue fails with cfs.NoSpace.
+type failMode int
+
+const (
+	never failMode = iota
+	// onFullDevices is for a close or a sync. Accepted changes may use the reserve of the metadata
+	// disks, so a lag while those are full may be no more than an election.
+	onFullDevices
+	// onAnyFullDisk is for a new change, which a leader with a full metadata disk would refuse anyway.
+	onAnyFullDisk
+)
+
+// stallsLocked counts the reports that fail a wait.
+func (q *Queue) stallsLocked(fail failMode) uint64 {
+	switch fail {
+	case onFullDevices:
+		return q.stalls
+	case onAnyFullDisk:
+		return q.stalls + q.metadataStalls
+	}
+	return 0
+}
+
 // awaitLocked waits for the entries up to last(). That number falls if its entry overtakes others.
-func (q *Queue) awaitLocked(ctx context.Context, failIfFull bool, last func() uint64) error {
+func (q *Queue) awaitLocked(ctx context.Context, fail failMode, last func() uint64) error {
 	num := last()
 	q.countWaiterLocked(num)
 	q.makeDueLocked(num)
-	return q.waitLocked(ctx, failIfFull, func() bool { return q.done >= num || (q.lagsBy(maxLag) || q.risks[MayBlock] > 0) && q.done >= last() })
+	return q.waitLocked(ctx, fail, func() bool { return q.done >= num || (q.lagsBy(maxLag) || q.risks[MayBlock] > 0) && q.done >= last() })
 }
 
-// waitLocked waits until ready returns true, and unlocks the queue meanwhile. If failIfFull is set,
-// it gives up when full devices are reported to block the queue.
-func (q *Queue) waitLocked(ctx context.Context, failIfFull bool, ready func() bool) error {
+// waitLocked waits until ready returns true, and unlocks the queue meanwhile.
+func (q *Queue) waitLocked(ctx context.Context, fail failMode, ready func() bool) error {
 	if ready() {
 		return nil
 	}
 	const op = "wait for earlier commits"
 	defer optrace.From(ctx).Since(optrace.Names, time.Now())
-	for stalls := q.stalls; !ready(); {
+	for stalls := q.stallsLocked(fail); !ready(); {
 		switch {
 		case ctx.Err() != nil:
 			return ctxsync.Error(ctx, op)
 		case q.closed:
 			return cfs.E(op, cfs.Closed, nil)
-		case failIfFull && q.stalls != stalls:
+		case q.stallsLocked(fail) != stalls:
 			return errBlocked()
 		}
 		moved := q.moved.Next()
