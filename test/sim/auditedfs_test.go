@@ -49,6 +49,19 @@ func acceptedData(call string, ino cfs.Ino) demand {
 	return demand{call: call, ino: ino, accepted: true}
 }
 
+// noRoom is the demand of a call that reads, locks or removes.
+func noRoom(call string, ino cfs.Ino) demand {
+	return demand{call: call, ino: ino, usesReserve: true}
+}
+
+// opening is the demand of an open of an existing file.
+func opening(ino cfs.Ino, flags int) demand {
+	if flags&(os.O_WRONLY|os.O_RDWR) == 0 {
+		return noRoom("open", ino)
+	}
+	return demand{call: "open for writing", ino: ino}
+}
+
 func (a auditedFS) SetAttr(ctx context.Context, cred cfs.Cred, ino cfs.Ino, mask cfs.SetMask, to cfs.Attr) error {
 	d := demand{call: "setattr", ino: ino}
 	if mask&cfs.SetSize != 0 && to.Size > 0 {
@@ -78,11 +91,11 @@ func (a auditedFS) Link(ctx context.Context, cred cfs.Cred, ino, dir cfs.Ino, na
 }
 
 func (a auditedFS) Unlink(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) error {
-	return a.audit.check(demand{call: "unlink", ino: dir}, func() error { return a.fileSystem.Unlink(ctx, cred, dir, name) })
+	return a.audit.check(noRoom("unlink", dir), func() error { return a.fileSystem.Unlink(ctx, cred, dir, name) })
 }
 
 func (a auditedFS) Rmdir(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) error {
-	return a.audit.check(demand{call: "rmdir", ino: dir}, func() error { return a.fileSystem.Rmdir(ctx, cred, dir, name) })
+	return a.audit.check(noRoom("rmdir", dir), func() error { return a.fileSystem.Rmdir(ctx, cred, dir, name) })
 }
 
 func (a auditedFS) Rename(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, newDir cfs.Ino, newName string, flags uint32) error {
@@ -96,11 +109,11 @@ func (a auditedFS) SyncDir(ctx context.Context, dir cfs.Ino) error {
 }
 
 func (a auditedFS) Open(ctx context.Context, cred cfs.Cred, ino cfs.Ino, flags int) (openFile, error) {
-	return a.open(demand{call: "open", ino: ino}, func() (openFile, error) { return a.fileSystem.Open(ctx, cred, ino, flags) })
+	return a.open(opening(ino, flags), func() (openFile, error) { return a.fileSystem.Open(ctx, cred, ino, flags) })
 }
 
 func (a auditedFS) OpenAt(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, flags int) (openFile, error) {
-	d := demand{call: "open", ino: dir}
+	d := opening(dir, flags)
 	if flags&os.O_CREATE != 0 {
 		d = newInode("create", cred, dir)
 	}
@@ -133,7 +146,7 @@ func (f auditedFile) CopyRange(ctx context.Context, dst openFile, off, dstOff, s
 }
 
 func (f auditedFile) SetLock(ctx context.Context, l cfs.Lock, wait bool) error {
-	return f.audit.check(demand{call: "lock", ino: f.Ino()}, func() error { return f.openFile.SetLock(ctx, l, wait) })
+	return f.audit.check(noRoom("lock", f.Ino()), func() error { return f.openFile.SetLock(ctx, l, wait) })
 }
 
 func (f auditedFile) Sync(ctx context.Context) error {

@@ -19,9 +19,6 @@ import (
 )
 
 const (
-	// diskNoticeTime is how long voters and clients may take to learn that a metadata disk has room
-	// again. A voter measures its disk twice a second, and heartbeats carry the result.
-	diskNoticeTime = 2 * time.Second
 	// headerShare is the part of the devices, 1/headerShare, that record headers and padding may take.
 	// The replicated state does not count them.
 	headerShare = 16
@@ -39,6 +36,8 @@ type demand struct {
 	cfs.Room
 	// accepted is set if the call only stores what earlier calls have accepted.
 	accepted bool
+	// usesReserve is set if the call may use the reserve of the metadata disks.
+	usesReserve bool
 }
 
 // auditedCall has the least room that there was during a call.
@@ -116,10 +115,8 @@ type spaceAudit struct {
 	violated func(format string, args ...any)
 	last     atomic.Pointer[siteRoom]
 
-	mu        sync.Mutex
-	calls     []*auditedCall // in progress
-	fullDisks int            // the active faults that fill metadata disks
-	diskFreed time.Time      // when the last one ended
+	mu    sync.Mutex
+	calls []*auditedCall // in progress
 }
 
 // startSpaceAudit returns nil if the plan exhausts nothing.
@@ -171,11 +168,14 @@ func (a *spaceAudit) follow(ctx context.Context) {
 // sample lowers the room of calls to that of the current state.
 func (a *spaceAudit) sample(calls ...*auditedCall) {
 	lead := a.leadership()
-	if lead == nil || len(calls) == 0 {
+	if lead == nil {
 		return
 	}
 	// A view fails if the leader has just crashed. A missed sample explains no error.
 	_ = lead.View(func(r fsm.Reader) error {
+		if err := a.site.disks.observe(r, a.site.Servers); err != nil || len(calls) == 0 {
+			return err
+		}
 		room, err := a.last.Load().update(r)
 		if err != nil {
 			return err
@@ -193,22 +193,6 @@ func (a *spaceAudit) sample(calls ...*auditedCall) {
 		}
 		return nil
 	})
-}
-
-// diskFilled records that metadata disks are full, until freed is called.
-func (a *spaceAudit) diskFilled() (freed func()) {
-	if a == nil {
-		return func() {}
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.fullDisks++
-	return func() {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		a.fullDisks--
-		a.diskFreed = time.Now()
-	}
 }
 
 // check makes a call, and fails the run if nothing explains its ENOSPC or EDQUOT.
@@ -250,9 +234,9 @@ func (a *spaceAudit) judge(c *auditedCall, kind cfs.Kind) (*allowance, error) {
 		return overQuota, nil
 	case kind == cfs.QuotaExceeded:
 		return nil, fmt.Errorf("it needed %+v, and the quotas left at least %+v", c.Room, c.quota)
-	case a.fullDisks > 0 || c.began.Sub(a.diskFreed) < diskNoticeTime:
+	case a.site.disks.explain(c.began, c.usesReserve):
 		return noMetadataSpace, nil
-	case c.devices <= mostCopies*c.Bytes:
+	case c.devices < mostCopies*c.Bytes:
 		return noSpace, nil
 	}
 	return nil, fmt.Errorf("it needed %d bytes, and the devices had room for at least %d bytes of shards", c.Bytes, c.devices)
@@ -285,7 +269,13 @@ func TestAuditExcusesOnlyExhaustedResources(t *testing.T) {
 
 		want(false, "a write to empty devices", newData("write", dir, 1<<20), enospc)
 		want(true, "a write above their size", newData("write", dir, 1<<40), enospc)
-		heal := target{s, s.Servers[0], r.rng}.fillMetadataDisks(s.Servers...)
+		_, followers := s.leader()
+		heal := target{s, followers[0], r.rng}.fillMetadataDisks(followers[0])
+		want(false, "a create beside one full follower", newInode("create", root, dir), enospc)
+		heal()
+		time.Sleep(diskNoticeTime) // It allocates its reserve again.
+		heal = target{s, s.Servers[0], r.rng}.fillMetadataDisks(s.Servers...)
+		want(false, "an unlink on full metadata disks", noRoom("unlink", dir), enospc)
 		want(true, "a create on full metadata disks", newInode("create", root, dir), enospc)
 		want(false, "a close on full metadata disks", acceptedData("close", dir), enospc)
 		heal()

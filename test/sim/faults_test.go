@@ -106,9 +106,11 @@ func (s *site) schedulable(name string) nemesis.Fault {
 		if heal == nil {
 			return nemesis.Injection{}, nemesis.ErrNotApplicable
 		}
+		s.disks.countFault(1)
 		return nemesis.Injection{Target: t.server.String(), Heal: func(context.Context) error {
 			s.world.Log.Info("HEAL " + name)
 			heal()
+			s.disks.countFault(-1)
 			return nil
 		}}, nil
 	}}
@@ -316,7 +318,7 @@ func (t target) fillMetadataDisks(servers ...*testcluster.Server) func() {
 	for _, v := range servers {
 		v.Machine.Files().Fill(pick[int64](t.rng, 0, 8<<20))
 	}
-	freed := t.audit.diskFilled()
+	freed := t.disks.fill(servers)
 	return func() {
 		defer release()
 		defer freed()

@@ -28,7 +28,13 @@ func startLinearizability(ctx context.Context, r *run) func(*mount) {
 	clients = append(clients, s.steady[0].client) // The fourth mostly reads.
 	dir := s.steady[0].mkdir(cfs.RootIno, "linear")
 	h := &history{work: linear.NewWork(dir, clients)}
-	h.work.Around = func(request func() error) error { return s.audit.check(newInode("a library call", root, dir), request) }
+	h.work.Around = func(in linear.Input, request func() error) error {
+		switch in.Act {
+		case linear.Create, linear.Link, linear.Rename, linear.Set:
+			return s.audit.check(newInode("a change by the library", root, dir), request)
+		}
+		return s.audit.check(noRoom("a call of the library", dir), request)
+	}
 	h.work.Pause = h.pause
 	r.history = h
 	r.workers.Go(func() { h.work.Run(ctx, r.Seed) })

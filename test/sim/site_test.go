@@ -29,6 +29,7 @@ type site struct {
 	mounts  []*mount // all of them
 	outage  *outage  // prepared for the fault of that name, or nil
 	audit   *spaceAudit
+	disks   fullDisks
 
 	clockJumps [8]atomic.Int64 // by node ID
 	// weakServer has the one device that faults may damage, so that no data is beyond repair.

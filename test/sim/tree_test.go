@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/sim/simkernel"
 )
 
 const xattrName = "user.test"
@@ -16,6 +17,8 @@ const xattrName = "user.test"
 type tree map[string]string
 
 func (m *mount) readTree(ctx context.Context, path string) (tree, error) {
+	// Delays would stretch the walk to minutes, and an idle cluster costs CPU time too.
+	ctx = simkernel.Undelayed(ctx)
 	top, err := m.resolve(ctx, path)
 	if err != nil {
 		return nil, err

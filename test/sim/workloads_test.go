@@ -100,7 +100,11 @@ func (m *mount) scramble(ctx context.Context, action string, a, b entry, rng *ra
 		err = m.withFile(ctx, a.dir, a.name, os.O_WRONLY, func(f openFile) error {
 			mode := pick[uint32](rng, 0, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE)
 			off, size := uint64(anySize(rng)), uint64(anySize(rng))
-			return m.site.audit.check(newData("fallocate", f.Ino(), size), func() error {
+			need := newData("fallocate", f.Ino(), size)
+			if mode != 0 {
+				need.Bytes = 0
+			}
+			return m.site.audit.check(need, func() error {
 				return unaudited(f).(kernelFile).Allocate(ctx, mode, off, size)
 			})
 		})

@@ -1,6 +1,7 @@
 package simkernel
 
 import (
+	"context"
 	"slices"
 	"time"
 
@@ -47,12 +48,19 @@ type lateReply struct {
 	arrival *time.Timer
 }
 
+type undelayedKey struct{}
+
+// Undelayed returns a context for system calls whose requests and replies are never delayed.
+func Undelayed(ctx context.Context) context.Context {
+	return context.WithValue(ctx, undelayedKey{}, true)
+}
+
 // pickDelay returns how long a thread waits for a CPU.
-func (k *Kernel) pickDelay(longest time.Duration) time.Duration {
-	if longest == 0 || k.rng.IntN(4) > 0 {
+func (t *thread) pickDelay(longest time.Duration) time.Duration {
+	if longest == 0 || t.ctx.Value(undelayedKey{}) != nil || t.rng.IntN(4) > 0 {
 		return 0
 	}
-	return time.Duration(k.rng.Int64N(int64(longest)))
+	return time.Duration(t.rng.Int64N(int64(longest)))
 }
 
 // awaitReply waits for the delay of a reply, unless hurry ends it. It returns how long it took.

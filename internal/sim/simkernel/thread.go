@@ -74,7 +74,7 @@ func (k *Kernel) runIn(ctx context.Context, cred cfs.Cred, dir cfs.Ino, body fun
 
 // async calls body on a thread that no signal interrupts.
 func (t *thread) async(body func(*thread)) {
-	worker := t.newThread(context.Background(), t.cred)
+	worker := t.newThread(context.WithoutCancel(t.ctx), t.cred)
 	work := func() {
 		defer delete(t.threads, worker.tid)
 		body(worker)

@@ -103,7 +103,7 @@ type Work struct {
 	// Pause returns the time between two requests of a client. It may be replaced before Run.
 	Pause func(*rand.Rand) time.Duration
 	// Around calls request, and returns the error for Err. It may be replaced before Run.
-	Around func(request func() error) error
+	Around func(in Input, request func() error) error
 
 	root    cfs.Ino
 	clients []*client.Client
@@ -123,7 +123,7 @@ type Work struct {
 // NewWork returns a workload that creates its worlds in root. Run sends from the clients.
 func NewWork(root cfs.Ino, clients []*client.Client) *Work {
 	pause := func(rng *rand.Rand) time.Duration { return time.Duration(rng.Int64N(int64(2 * pace))) }
-	around := func(request func() error) error { return request() }
+	around := func(_ Input, request func() error) error { return request() }
 	return &Work{Pause: pause, Around: around, root: root, clients: clients, begun: time.Now()}
 }
 
@@ -227,7 +227,7 @@ func (w *Work) choose(wd *World, owner uint64, rng *rand.Rand) (in Input, ino cf
 func (w *Work) Do(ctx context.Context, id int, c *client.Client, wd *World, in Input, ino cfs.Ino) {
 	call := w.Clock()
 	var out Output
-	err := w.Around(func() (err error) {
+	err := w.Around(in, func() (err error) {
 		out, err = perform(ctx, c, wd, in, ino)
 		return err
 	})
