@@ -40,3 +40,35 @@ func TestSparseRowsNeedDeadBytesAndAPin(t *testing.T) {
 		}
 	}
 }
+
+// A stripe that two operations have committed is marked as shared, even if one file has all of it.
+func TestDeadBytesOfMarkedStripeWithOneUser(t *testing.T) {
+	const tenth = 100 << 10
+	for name, c := range map[string]struct {
+		otherFile bool
+		from      uint64 // the offset in the stripe of the second commit
+		listed    bool
+	}{
+		"one file":             {false, 7 * tenth, true},
+		"two files":            {true, 7 * tenth, false},
+		"a copy within a file": {false, 0, false},
+	} {
+		h, s := newVolumesHarness(t)
+		h.do(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelTenants})
+		first, second := h.create(s, "first"), h.create(s, "second")
+		if !c.otherFile {
+			second = first
+		}
+		x, epochs := h.newStripe(s, 0, 10*tenth)
+		tail := x.Slice(c.from, c.from+3*tenth)
+		tail.Off = 7 * tenth
+		for _, file := range []cfs.Ino{first, second} { // Small files have a rule of their own.
+			h.do(s, cfs.Op{Kind: cfs.OpSetAttr, Ino: file, Mask: cfs.SetSize, Attr: cfs.Attr{Size: 2 * cfs.MaxPacked}})
+		}
+		h.do(s, cfs.Op{Kind: cfs.OpWrite, Ino: first, Extents: []cfs.Extent{x.Slice(0, 3*tenth)}, Epochs: epochs})
+		h.do(s, cfs.Op{Kind: cfs.OpWrite, Ino: second, Extents: []cfs.Extent{tail}, Epochs: epochs})
+		if windows := h.windows(0); (len(windows) > 0) != c.listed {
+			t.Errorf("%s: the windows are %v, want any: %t", name, windows, c.listed)
+		}
+	}
+}

@@ -59,6 +59,7 @@ func (s *windowScan) run() {
 	}
 	for looked := 0; ; {
 		page, end := s.page(cursor)
+		s.rows = page
 		for i := range page {
 			if looked++; looked > maxWindowLooks {
 				a.More, a.Next = true, s.next(&page[i])
@@ -107,6 +108,7 @@ type windowScan struct {
 	from     uint64        // windows begin there at the earliest
 	open     *window       // that the scan is in; rows come in order, so there is one at most
 
+	rows    []windowRow // the current page
 	lastRef cfs.StripeRef
 	last    *schema.Stripe
 }
@@ -283,7 +285,27 @@ func (s *windowScan) isShared(x *cfs.Extent) bool {
 	}
 	stripe := *s.last
 	stripe.Shared = stripe.Shared && !s.isSparse() // Its other files are listed too.
+	// The mark also stays after the other users have gone, and a sync between the sites sets it by
+	// committing a file's own stripes again. It would then keep dead bytes for nothing.
+	if stripe.Shared && hasDeadBytes(&stripe, 0) && s.isOnlyUser(x) {
+		stripe.Shared = false
+	}
 	return s.t.outlives(&stripe, s.node, x, s.snapshot)
+}
+
+// isOnlyUser reports whether all references to the stripe of x are rows of the current file that
+// use different bytes of it. It reads no further rows, so it returns false if they span two pages.
+func (s *windowScan) isOnlyUser(x *cfs.Extent) bool {
+	// Rows that put the start of the stripe at the same file offset cannot overlap in the stripe.
+	start := func(x *cfs.Extent) uint64 { return x.Off - uint64(x.StripeOff) }
+	var refs uint32
+	for i := range s.rows {
+		r := &s.rows[i]
+		if r.ino == s.ino && r.m == s.node.Map && schema.RefOf(&r.Extent) == s.lastRef && start(&r.Extent) == start(x) {
+			refs++
+		}
+	}
+	return refs == s.last.Refs
 }
 
 // isPacked reports whether the current file is small, and only a part of the stripe s.last.
