@@ -41,7 +41,7 @@ type Mount struct {
 }
 
 // Mount mounts the cluster at a directory called name inside the cluster's, with further arguments of
-// `cfs mount`, which Remount keeps. The daemon logs to LogPath, even with --log-file.
+// `cfs mount`, which Remount keeps.
 func (c *Cluster) Mount(ctx context.Context, name string, args ...string) (*Mount, error) {
 	op := "mount " + name
 	if name == "" || name != filepath.Base(name) || strings.HasPrefix(name, "node-") {

@@ -251,7 +251,7 @@ func (f *mountFlags) run(cmd *cobra.Command, fl *pflag.FlagSet, point string) (e
 		log.Warn("--cache-ttl is capped: the kernel revalidates sooner, from the mount's own cache", "requested", f.CacheTTL, "effective", client.MaxObserverTTL)
 	}
 	err = f.serve(cmd.Context(), point, log, rep)
-	if err != nil && (f.syslog || f.logFile != "" && f.readyFD == 0) { // The caller prints it only to standard error.
+	if err != nil && (f.syslog || f.logsApartFromStderr()) { // The caller prints it only to standard error.
 		log.Error("mount failed", "mountpoint", point, "err", err)
 	}
 	return err

@@ -55,7 +55,7 @@ func (f *mountFlags) openLog(stderr io.Writer) (log *slog.Logger, closeLog func(
 			return nil, nil, err
 		}
 		out, closeLog = syslogWriter{w}, w.Close
-	case f.logFile != "" && f.readyFD == 0: // A daemon's standard error is the file already.
+	case f.logsApartFromStderr():
 		file, err := openLogFile(f.logFile)
 		if err != nil {
 			return nil, nil, err
@@ -67,6 +67,17 @@ func (f *mountFlags) openLog(stderr io.Writer) (log *slog.Logger, closeLog func(
 		return nil, nil, err
 	}
 	return log, closeLog, nil
+}
+
+// logsApartFromStderr reports whether the log goes to a file that is not standard error. A daemon
+// that "cfs mount" has started has the file as its standard error, but a supervisor's may not.
+func (f *mountFlags) logsApartFromStderr() bool {
+	if f.logFile == "" {
+		return false
+	}
+	file, fileErr := os.Stat(f.logFile)
+	stderr, stderrErr := os.Stderr.Stat()
+	return fileErr != nil || stderrErr != nil || !os.SameFile(file, stderr)
 }
 
 func openLogFile(path string) (*os.File, error) {
