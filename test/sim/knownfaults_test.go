@@ -15,7 +15,7 @@ import (
 // every other fault. A plan with ExposeKnownFaults has none of them.
 var (
 	lateAttrs = newAllowance("known fault: a late reply would have stored recalled attributes", 40)
-	lateEntry = newAllowance("known fault: a late reply would have kept a directory entry for too long", 40)
+	lateEntry = newAllowance("known fault: a late reply would have kept a directory entry for too long", 30)
 )
 
 // daemonAssumptions returns the limits that package fuse assumes for the delay of a thread.
