@@ -203,6 +203,9 @@ func greet(ctx context.Context, nc net.Conn, r *frameReader, own Identity, kind 
 			return nil, err
 		}
 		body, err := readHello(r, flagReply)
+		if err != nil && r.pos == 0 && isForeign(r.buf[:r.w]) {
+			return nil, cfs.E("", cfs.KindOf(err), errNotClaudeFS)
+		}
 		if remote, ok := err.(*RemoteError); ok && remote.Kind == cfs.Denied {
 			remote.Op = "rejected by the server" // Its own words only name this side's address.
 		}
