@@ -77,6 +77,11 @@ func TestGolden(t *testing.T) {
 
 			"cache drop, cache status, cache warm": cacheReport{},
 
+			"admin device list":                 object{"devices": []admin.Device{}},
+			"admin health list":                 object{"checks": []admin.Check{}},
+			"admin node list, admin voter list": object{"nodes": []admin.Node{}, "feature_level": 0},
+			"admin session list":                object{"sessions": []admin.Session{}},
+
 			"doctor": doctor.Report{},
 
 			"backup create":  filebackup.Created{},

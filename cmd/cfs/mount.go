@@ -75,6 +75,7 @@ files and locks. The mount must have been made with --transport dev. If the daem
 of root has died, repeating the original command within a minute recovers it in place.`,
 		Args: cobra.ExactArgs(1),
 	}
+	cli.GroupFlags(cmd, mountFlagGroups)
 	fl := cmd.Flags()
 	f.add(fl)
 	options := fl.StringP("options", "o", "", "mount(8) options: ro,sync,dirsync,noatime,noexec,suid,dev,allow_other,idmap,stream,uid=N,gid=N, or a flag in the form cache_ttl=1s")

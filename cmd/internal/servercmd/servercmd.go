@@ -98,6 +98,7 @@ func newFlags() *flags {
 
 // common adds the flags that "server" and "server join" share.
 func (f *flags) common(cmd *cobra.Command, dataDir string) {
+	cli.GroupFlags(cmd, flagGroups)
 	fl := cmd.Flags()
 	fl.StringSliceVar(&f.cfg.Join, "seed", nil, "join the cluster of these servers, each HOST[:PORT]; one that responds is enough")
 	fl.Var(&f.nodeID, "node-id", "name or number (`ID`) of this server; a seed node's number is its position in --seed-nodes, from 1 (default: the host name)")

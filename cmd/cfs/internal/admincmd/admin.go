@@ -42,13 +42,22 @@ func New() *cobra.Command { return newCommand(admin.Config{}) }
 func newCommand(config admin.Config) *cobra.Command {
 	cmd := &cobra.Command{Use: "admin", Short: "inspect and manage a cluster"}
 	f := addAdminFlags(cmd, config)
-	cmd.AddCommand(f.statusCommands()...)
-	cmd.AddCommand(f.deviceCommand(), f.voterCommand(), f.nodeCommand(), f.jobCommand(), f.scrubCommand(), f.fsckCommand(), f.lostCommand(), f.spaceCommand(), f.upgradeCommand(), f.redundancyCommand())
-	cmd.AddCommand(f.volumeCommand(), f.snapshotCommand(), f.scanCommand(), f.replicationCommand(), f.sharedWritesCommand())
-	cmd.AddCommand(f.sessionsCommand(), f.sessionCommand(), f.topCommand(), f.traceCommand(), f.journalCommand(), f.backupCommand())
-	cmd.AddCommand(f.healthCommand(), f.eventsCommand(), f.forgetCommand(), f.bundleCommand())
-	cmd.AddCommand(f.tokenCommand(), f.identityCommand(), f.revokeCommand(), f.enrolCommand(), f.s3KeyCommand(), f.keyCommand())
-	cmd.AddCommand(f.grantCommand(), f.limitCommand(), f.quotaCommand())
+	group := func(title string, commands ...*cobra.Command) {
+		cmd.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+		for _, c := range commands {
+			c.GroupID = title
+		}
+		cmd.AddCommand(commands...)
+	}
+	group("Check the cluster", f.statusCommand(), f.healthCommand(), f.eventsCommand(), f.spaceCommand(), f.forgetCommand(), f.bundleCommand())
+	group("Find and control busy clients", f.topCommand(), f.traceCommand(), f.sessionsCommand("sessions"), f.sessionCommand(), f.limitCommand())
+	group("Manage servers and devices", f.nodesCommand("nodes"), f.nodeCommand(), f.devicesCommand("devices"), f.deviceCommand(),
+		f.voterCommand(), f.groupsCommand(), f.jobCommand(), f.upgradeCommand())
+	group("Manage volumes and files", f.volumeCommand(), f.quotaCommand(), f.sharedWritesCommand(), f.scanCommand(), f.journalCommand())
+	group("Protect and repair data", f.snapshotCommand(), f.backupCommand(), f.replicationCommand(), f.redundancyCommand(),
+		f.scrubCommand(), f.fsckCommand(), f.lostCommand())
+	group("Control access and encryption", f.tokenCommand(), f.enrolCommand(), f.identityCommand(), f.revokeCommand(),
+		f.grantCommand(), f.s3KeyCommand(), f.keyCommand())
 	return cmd
 }
 

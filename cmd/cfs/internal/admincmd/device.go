@@ -41,8 +41,8 @@ func (f *adminFlags) deviceCommand() *cobra.Command {
 	flags(add, forceAdd, "wait until rebalancing is complete")
 	flags(remove, "remove it even if the other devices cannot provide the minimum redundancy", waitRemove)
 	flags(replace, forceAdd, waitRemove)
-	cmd := &cobra.Command{Use: "device", Short: "add, remove or replace devices"}
-	cmd.AddCommand(add, remove, replace, f.deviceReclaimCommand())
+	cmd := &cobra.Command{Use: "device", Short: "list, add, remove or replace devices"}
+	cmd.AddCommand(f.devicesCommand("list"), add, remove, replace, f.deviceReclaimCommand())
 	return cmd
 }
 

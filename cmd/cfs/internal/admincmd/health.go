@@ -23,8 +23,17 @@ The mute covers every warning with that code, on this site. Without --for it las
 
 // healthCommand returns "cfs admin health".
 func (f *adminFlags) healthCommand() *cobra.Command {
+	unmute := f.command("unmute CODE", "end the mute of a warning", 1, func(r *adminRun) error {
+		return r.printMessage(r.Unmute(r.ctx, r.args[0]))
+	})
+	cmd := f.checksCommand("health")
+	cmd.AddCommand(f.checksCommand("list"), f.explainCommand(), f.muteCommand(), unmute)
+	return cmd
+}
+
+func (f *adminFlags) checksCommand(name string) *cobra.Command {
 	var all bool
-	cmd := f.command("health", "list the health checks that fail or are muted, with their codes", 0, func(r *adminRun) error {
+	cmd := f.command(name, "list the health checks that fail or are muted, with their codes", 0, func(r *adminRun) error {
 		s, err := r.Status(r.ctx)
 		if err != nil {
 			return err
@@ -33,10 +42,6 @@ func (f *adminFlags) healthCommand() *cobra.Command {
 		return r.Print(map[string]any{"checks": checks}, func(w io.Writer) error { return printChecks(w, checks, &s.Health) })
 	})
 	cmd.Flags().BoolVar(&all, "all", false, "list every check")
-	unmute := f.command("unmute CODE", "end the mute of a warning", 1, func(r *adminRun) error {
-		return r.printMessage(r.Unmute(r.ctx, r.args[0]))
-	})
-	cmd.AddCommand(f.explainCommand(), f.muteCommand(), unmute)
 	return cmd
 }
 

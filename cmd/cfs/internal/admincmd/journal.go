@@ -21,9 +21,10 @@ func (f *adminFlags) journalCommand() *cobra.Command {
 	tail := f.command("tail", "print the changes, one JSON object per line", 0, func(r *adminRun) error { return tailJournal(r, from, follow) })
 	tail.Flags().Uint64Var(&from.Index, "from", 0, "log index to start at (default: the oldest change)")
 	tail.Flags().BoolVar(&follow, "follow", false, "keep printing new changes until interrupted")
+	consumers := f.command("consumers", "list the consumers and their lag", 0, listConsumers)
+	consumers.Aliases = []string{"list"}
 	cmd := &cobra.Command{Use: "journal", Short: "read the change journal and manage its consumers"}
-	cmd.AddCommand(tail,
-		f.command("consumers", "list the consumers and their lag", 0, listConsumers),
+	cmd.AddCommand(tail, consumers,
 		f.command("add NAME", "register a consumer; the journal keeps all later changes for it", 1, func(r *adminRun) error {
 			return r.printMessage(r.AddConsumer(r.ctx, r.args[0]))
 		}),

@@ -33,6 +33,7 @@ func (f *adminFlags) keyCommand() *cobra.Command {
 		}
 		return r.printKeys(r.KeyStatus(r.ctx))
 	})
+	status.Aliases = []string{"list"}
 	rotate := f.command("rotate", "switch to a new data key, and rewrite existing data with it", 0, func(r *adminRun) error {
 		return r.printKeys(r.RotateKey(r.ctx, r.withProgress(opt)))
 	})

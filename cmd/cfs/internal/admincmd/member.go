@@ -1,6 +1,8 @@
 package admincmd
 
 import (
+	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -12,7 +14,7 @@ import (
 // voterCommand returns "cfs admin voter".
 func (f *adminFlags) voterCommand() *cobra.Command {
 	var opt admin.Options
-	cmd := &cobra.Command{Use: "voter", Short: "add, remove or replace Raft voters"}
+	cmd := &cobra.Command{Use: "voter", Short: "list, add, remove or replace Raft voters"}
 	cmd.AddCommand(
 		f.nodeChange("add NODE", "make a server a voter; it is a learner until it has caught up", 1,
 			func(r *adminRun, ids []cfs.NodeID) (*admin.NodeChange, error) {
@@ -33,7 +35,17 @@ func (f *adminFlags) voterCommand() *cobra.Command {
 			c.Flags().BoolVar(&opt.Force, "force", false, "remove it even if the remaining voters have no quorum")
 		}
 	}
+	cmd.AddCommand(f.command("list", "list the voters and learners", 0, listVoters))
 	return cmd
+}
+
+func listVoters(r *adminRun) error {
+	s, err := r.Status(r.ctx)
+	if err != nil {
+		return err
+	}
+	s.Nodes = slices.DeleteFunc(s.Nodes, func(n admin.Node) bool { return !n.Voter && !n.Learner })
+	return r.Print(nodesDoc(s), func(w io.Writer) error { return printNodes(w, s) })
 }
 
 // nodeCommand returns "cfs admin node".
@@ -58,8 +70,8 @@ func (f *adminFlags) nodeCommand() *cobra.Command {
 		})
 	maintenance.Flags().DurationVar(&duration, "for", time.Hour, "how long the work may take; 0 ends the maintenance")
 	maintenance.Flags().BoolVar(&opt.Force, "force", false, "start it even if the server is not safe to stop")
-	cmd := &cobra.Command{Use: "node", Short: "prepare a server for planned work, or drain and remove it"}
-	cmd.AddCommand(okToStop, maintenance, drain, remove)
+	cmd := &cobra.Command{Use: "node", Short: "list the servers, prepare one for planned work, or drain and remove it"}
+	cmd.AddCommand(f.nodesCommand("list"), okToStop, maintenance, drain, remove)
 	return cmd
 }
 

@@ -12,9 +12,9 @@ import (
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 )
 
-// sessionsCommand returns "cfs admin sessions".
-func (f *adminFlags) sessionsCommand() *cobra.Command {
-	return f.command("sessions", "list the clients' sessions, with their leases, open files and locks", 0, func(r *adminRun) error {
+// sessionsCommand returns "cfs admin sessions" or "cfs admin session list".
+func (f *adminFlags) sessionsCommand(name string) *cobra.Command {
+	return f.command(name, "list the clients' sessions, with their leases, open files and locks", 0, func(r *adminRun) error {
 		sessions, err := r.Sessions(r.ctx)
 		if err != nil {
 			return err
@@ -29,7 +29,8 @@ func (f *adminFlags) sessionsCommand() *cobra.Command {
 
 // sessionCommand returns "cfs admin session".
 func (f *adminFlags) sessionCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "session", Short: "end a client's session"}
+	cmd := &cobra.Command{Use: "session", Short: "list or end the clients' sessions"}
+	cmd.AddCommand(f.sessionsCommand("list"))
 	cmd.AddCommand(f.command("expire ID", "end a session and release its locks; takes up to 8 s", 1, func(r *adminRun) error {
 		id, err := strconv.ParseUint(r.args[0], 10, 64)
 		if err != nil || id == 0 {

@@ -18,24 +18,33 @@ import (
 	"github.com/claudefs/claudefs/internal/units"
 )
 
-// statusCommands returns "cfs admin status" and the commands that show a part of it in detail.
-func (f *adminFlags) statusCommands() []*cobra.Command {
-	view := func(name, short string, doc func(*admin.Status) any, plain func(io.Writer, *admin.Status) error) *cobra.Command {
-		return f.command(name, short, 0, func(r *adminRun) error {
-			s, err := r.Status(r.ctx)
-			if err != nil {
-				return err
-			}
-			return r.Print(doc(s), func(w io.Writer) error { return plain(w, s) })
-		})
-	}
-	type object = map[string]any
-	return []*cobra.Command{
-		view("status", "show the cluster's health and a summary", func(s *admin.Status) any { return s }, printStatus),
-		view("nodes", "list the servers", func(s *admin.Status) any { return object{"nodes": s.Nodes, "feature_level": s.Level} }, printNodes),
-		view("devices", "list the devices and their usage", func(s *admin.Status) any { return object{"devices": s.Devices} }, printDevices),
-		view("groups", "list the placement groups", func(s *admin.Status) any { return object{"groups": s.Groups} }, printGroups),
-	}
+// statusView returns a command that prints the status, or a part of it in detail.
+func (f *adminFlags) statusView(name, short string, doc func(*admin.Status) any, plain func(io.Writer, *admin.Status) error) *cobra.Command {
+	return f.command(name, short, 0, func(r *adminRun) error {
+		s, err := r.Status(r.ctx)
+		if err != nil {
+			return err
+		}
+		return r.Print(doc(s), func(w io.Writer) error { return plain(w, s) })
+	})
+}
+
+func (f *adminFlags) statusCommand() *cobra.Command {
+	return f.statusView("status", "show the cluster's health and a summary", func(s *admin.Status) any { return s }, printStatus)
+}
+
+func (f *adminFlags) nodesCommand(name string) *cobra.Command {
+	return f.statusView(name, "list the servers", nodesDoc, printNodes)
+}
+
+func nodesDoc(s *admin.Status) any { return map[string]any{"nodes": s.Nodes, "feature_level": s.Level} }
+
+func (f *adminFlags) devicesCommand(name string) *cobra.Command {
+	return f.statusView(name, "list the devices and their usage", func(s *admin.Status) any { return map[string]any{"devices": s.Devices} }, printDevices)
+}
+
+func (f *adminFlags) groupsCommand() *cobra.Command {
+	return f.statusView("groups", "list the placement groups", func(s *admin.Status) any { return map[string]any{"groups": s.Groups} }, printGroups)
 }
 
 func printStatus(w io.Writer, s *admin.Status) error {
