@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// figures are the rows of a page's tables that begin with these titles, cut to as many cells.
+// figures are the rows of a page's tables that begin with these titles.
 func figures(t *testing.T, path string, titles ...string) []string {
 	t.Helper()
 	text, err := os.ReadFile(path)
@@ -25,11 +25,11 @@ func figures(t *testing.T, path string, titles ...string) []string {
 		for i := range cells {
 			cells[i] = strings.TrimSpace(cells[i])
 		}
-		switch cells = cells[:len(titles)]; {
-		case slices.Equal(cells, titles):
+		switch {
+		case slices.Equal(cells[:len(titles)], titles):
 			within = true
 		case within && cells[0] != "---":
-			rows = append(rows, strings.Join(cells, " | "))
+			rows = append(rows, strings.Join(cells, " | ")+" |")
 		}
 	}
 	return rows
@@ -38,13 +38,14 @@ func figures(t *testing.T, path string, titles ...string) []string {
 // The README's table is an excerpt of the manual's.
 func TestReadmeSaysTheSame(t *testing.T) {
 	const page = "../docs/reference/limits.md"
-	titles := []string{"job", "ClaudeFS", "JuiceFS", "MooseFS"}
+	titles := []string{"job", "ClaudeFS"}
 	all, some := figures(t, page, titles...), figures(t, "../README.md", titles...)
 	if len(some) < 3 || len(all) <= len(some) {
 		t.Fatalf("%d rows in README.md, %d in %s", len(some), len(all), page)
 	}
 	for _, row := range some {
-		if !slices.Contains(all, row) {
+		// The manual may have further columns.
+		if !slices.ContainsFunc(all, func(full string) bool { return strings.HasPrefix(full, row) }) {
 			t.Errorf("%s lacks the row %s", page, row)
 		}
 	}

@@ -22,6 +22,6 @@ func newRoot() *cobra.Command {
 		Long: `Benchmarks run interleaved with fio on the same disk and report the median of their rounds.
 Ratios are comparable across machines; absolute rates are not.`,
 	}
-	root.AddCommand(benchCommand(), fioCommand(), gateCommand(), peersCommand(), traceCommand(), flameCommand(), fillCommand(), ceilingNodeCommand())
+	root.AddCommand(benchCommand(), fioCommand(), gateCommand(), peersCommand(), tablesCommand(), traceCommand(), flameCommand(), fillCommand(), ceilingNodeCommand())
 	return root
 }

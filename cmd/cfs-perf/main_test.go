@@ -50,7 +50,7 @@ func mustRun(t *testing.T, args ...string) string {
 func TestUsage(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "data")
 	for _, c := range []struct{ args, want string }{
-		{"", "missing command: one of bench, completion, fio, flame, gate, peers, trace"},
+		{"", "missing command: one of bench, completion, fio, flame, gate, peers, tables, trace"},
 		{"bench", "missing command: one of ceiling, clean, dataset, ec, file, fuse, index, io, log, meta, nfs, open, raft, replication, s3, smb, wire"},
 		{"bench io", `missing --device`},
 		{"bench io --device PATH --engine libaio", "--engine: unknown engine \"libaio\": want any of native"},

@@ -20,6 +20,7 @@ const (
 
 func peersCommand() *cobra.Command {
 	var f benchFlags
+	var record recordFlags
 	var second []string
 	cfg := perf.PeersConfig{FileBytes: 1 << 30}
 	cmd := &cobra.Command{
@@ -66,11 +67,12 @@ git, go) are skipped, and a workload that fails has no result. The output notes 
 			}
 			cfg.Runtime, cfg.Rounds, cfg.Seed = perf.Duration(f.runtime), f.rounds, f.seed
 			f.out.table = (*perf.Report).Beside
-			return measure(cmd, &f.out, perf.BenchPeers, &cfg, &cfg.Progress)
+			return measure(cmd, &f.out, record.benchPeers, &cfg, &cfg.Progress)
 		},
 	}
 	f.add(cmd.Flags(), 3)
 	fl := cmd.Flags()
+	record.add(fl)
 	fl.BoolVar(&cfg.Quick, "quick", false, "quick run: small files, fewer entries, one round, and part of the Go source tree")
 	fl.StringVar(&cfg.Tree, "tree", "", "directory, git repository or archive to use instead of the Go source tree")
 	fl.StringVar(&cfg.Scratch, "scratch", defaultDir(), "local directory for the temporary archive and repository")

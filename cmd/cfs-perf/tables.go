@@ -1,0 +1,70 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/claudefs/claudefs/cmd/cfs-perf/internal/figures"
+)
+
+// maxPageBytes is far more than any page of a manual has.
+const maxPageBytes = 4 << 20
+
+func tablesCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "tables RECORD PAGE...",
+		Short: "generate the tables in Markdown pages from a recorded run",
+		Long: `Reads a record of "cfs-perf peers --record". In each page, it replaces the text between
+<!-- figures: NAME --> and <!-- end of figures -->. NAME is one of:
+
+  setup      the commit, the machine, the settings and the file systems
+  one-mount  the workloads on a single mount
+  jobs       the jobs on several mounts
+  summary    five jobs, and the two others that the first file system loses by the most`,
+		Example: "  cfs-perf tables run.json report.md",
+		Args:    cobra.MinimumNArgs(2),
+		RunE: func(_ *cobra.Command, args []string) error {
+			f, err := os.Open(args[0])
+			if err != nil {
+				return err
+			}
+			defer f.Close()
+			record, err := figures.ReadRecord(f)
+			if err != nil {
+				return fmt.Errorf("read %s: %w", args[0], err)
+			}
+			for _, path := range args[1:] {
+				if err := updatePage(record, path); err != nil {
+					return fmt.Errorf("update %s: %w", path, err)
+				}
+			}
+			return nil
+		},
+	}
+}
+
+func updatePage(record *figures.Record, path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	page, err := io.ReadAll(io.LimitReader(f, maxPageBytes+1))
+	if err != nil {
+		return err
+	}
+	if len(page) > maxPageBytes {
+		return fmt.Errorf("the page exceeds %d bytes", maxPageBytes)
+	}
+	text, err := record.Update(string(page))
+	if err != nil {
+		return err
+	}
+	return intoFile(path, func(w io.Writer) error {
+		_, err := io.WriteString(w, text)
+		return err
+	})
+}
