@@ -16,6 +16,8 @@ BENCH ?= .
 GATE  ?=
 # More flags for `cfs-perf gate`. CI passes --relaxed.
 GATE_FLAGS ?=
+# More flags for the `cfs-perf peers` of `make figures`, such as --rounds 5.
+FIGURES_FLAGS ?=
 # The packages of `make bench` and of the targets that use RUNNER.
 PKG   ?= ./...
 # DEMO=long runs every step of the demo, and DEMO=short does so with a smaller tree and file.
@@ -467,6 +469,16 @@ bench: ## run the Go benchmarks, with output for benchstat
 .PHONY: compare
 compare: deps ## compare performance with the commit BASE in TURNS alternating gate runs (TARGETS=dir selects other targets)
 	@TURNS=$(TURNS) hack/compare.sh "$(or $(BASE),$(error compare: set BASE to the commit to compare with))" $(TARGETS)
+
+.PHONY: figures
+figures: deps ## measure the published figures, and regenerate their tables (as root, on an idle machine; TRIAL=1 publishes nothing)
+	CGO_ENABLED=0 $(GO) build -o bin/ ./cmd/cfs ./cmd/cfs-perf
+	@hack/figures.sh $(FIGURES_FLAGS)
+
+.PHONY: pictures
+pictures: deps-browser ## take the published dashboard picture and flame graph under load (as root, on an idle machine; TRIAL=1 publishes nothing)
+	CGO_ENABLED=0 $(GO) build -o bin/ ./cmd/cfs ./cmd/cfs-perf
+	@hack/pictures.sh
 
 .PHONY: planted
 planted: deps ## check that the gate detects injected slowdowns and names their layers

@@ -55,7 +55,7 @@ elif [[ ${1:-} == dashboard ]]; then
 elif [[ ${1:-} == chroot ]]; then
   needs+=(debootstrap:debootstrap)
 elif [[ ${1:-} == browser ]]; then
-  needs+=(chromium:chromium)
+  needs+=(chromium:chromium pgrep:procps)
 elif [[ ${1:-} == smb* ]]; then
   needs+=(
     testparm:samba-common-bin # also brings the libraries that the module is built for

@@ -23,10 +23,7 @@ import (
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 
-var (
-	dashboardShots = flag.String("dashboard.shots", "", "keep the screenshots of TestDashboard in this directory")
-	dashboardLoad  = flag.Duration("dashboard.load", 0, "run the workload this long before the screenshots")
-)
+var dashboardShots = flag.String("dashboard.shots", "", "keep the screenshots of TestDashboard in this directory")
 
 // dashboardSource is the directory of the dashboard's npm package.
 const dashboardSource = "../../mgmt/internal/ui/web"
@@ -50,7 +47,6 @@ func TestDashboard(t *testing.T) {
 	s.MountB()
 	createDashboardData(t, s)
 	stopLoad := runDashboardLoad(t, filepath.Join(s.DirA, "scratch"))
-	time.Sleep(*dashboardLoad)
 	b.step("health", "")
 	b.step("clients", "")
 	stopLoad()

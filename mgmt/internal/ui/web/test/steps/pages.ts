@@ -254,3 +254,9 @@ export async function replaceDevice(d: Dashboard, path: string) {
   await d.row("Devices", "1/0", "removed").waitFor();
   await d.act("Scrub all devices");
 }
+
+/** Saves the health page for hack/pictures.sh. */
+export async function picture(d: Dashboard, name: string) {
+  await d.heading("Healthy").waitFor();
+  await d.capture(name);
+}
