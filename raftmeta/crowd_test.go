@@ -37,6 +37,10 @@ func TestHeartbeatsDoNotWaitForTheLeaseTable(t *testing.T) {
 		case <-time.After(patience):
 			t.Fatal("the Raft loop waits for the table")
 		}
+		inSnapshot := &cfs.Query{Kind: cfs.QueryGetAttr, Ino: cfs.RootIno.InSnapshot(1)}
+		if a, err := l.namespace(t.Context(), inSnapshot); err != nil || a.Kind != cfs.Stale {
+			t.Errorf("a query of a missing snapshot: answer %+v, error %v", a, err)
+		}
 		for range 3 {
 			if epoch := reader.beat(); epoch != reader.epoch {
 				t.Errorf("the epoch has changed from %d to %d", reader.epoch, epoch)

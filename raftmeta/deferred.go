@@ -9,7 +9,7 @@ import (
 // loop and heartbeats. They run in the order of the calls. The queue holds at most one function for
 // each proposal (Config.MaxProposals) and one for each session.
 type deferredWork struct {
-	lock *sync.Mutex
+	lock *leaseLock
 	// onAcquire is called under the lock before queued functions run, with the time that it took to
 	// get the lock.
 	onAcquire func(waited time.Duration)
@@ -46,6 +46,7 @@ func (d *deferredWork) drain() {
 		d.queue = nil
 		d.mu.Unlock()
 		for _, fn := range batch {
+			d.lock.yield()
 			fn()
 		}
 		d.lock.Unlock()

@@ -28,6 +28,11 @@ type asked struct {
 // namespace answers a query of the namespace, once this node is confirmed to lead: leases are
 // registered before the state is read, and what others own exclusively is asked for.
 func (l *leases) namespace(ctx context.Context, q *cfs.Query) (a *cfs.Answer, err error) {
+	if q.Session == 0 {
+		if a, err := l.n.readSnapshot(q); a != nil || err != nil {
+			return a, err
+		}
+	}
 	s := &asked{l: l, q: q}
 	defer l.cancel(&s.wait)
 	opened, err := s.register(ctx)
@@ -59,6 +64,23 @@ func (l *leases) namespace(ctx context.Context, q *cfs.Query) (a *cfs.Answer, er
 		}
 	}
 	return s.a, err
+}
+
+// readSnapshot answers a query without a session if it sees only inodes in a snapshot, and returns
+// nil otherwise. No session can buffer changes to those, so the lease table is not needed.
+func (n *Node) readSnapshot(q *cfs.Query) (*cfs.Answer, error) {
+	subject := q.Ino
+	if q.Kind == cfs.QueryLookup || q.Kind == cfs.QueryReadDir {
+		subject = q.Dir
+	}
+	if !subject.IsSnapshot() || subject.IsSnapshotsDir() || q.Name == ".." {
+		return nil, nil
+	}
+	a, err := n.look(q)
+	if err == nil && a.Kind == cfs.KindOK {
+		err = n.addSnapshotFiles(q, a)
+	}
+	return a, err
 }
 
 // readRecalling reads the answer, and recalls other sessions' exclusive leases until none is in its way.

@@ -38,7 +38,13 @@ func (l *leases) beat(m *wirepb.Heartbeat, arrived time.Time) (epoch uint64, ok 
 		}
 		l.mu.Lock()
 	}
-	if epoch, ok = l.t.Beat(id, m.Epoch, opens, int(m.Written), at, l.now()); ok && r == nil {
+	written := int(m.Written)
+	for len(opens) > leaseStepWork {
+		l.t.ListOpens(id, m.Epoch, opens[:leaseStepWork], written)
+		opens, written = opens[leaseStepWork:], max(written-leaseStepWork, 0)
+		l.mu.yield()
+	}
+	if epoch, ok = l.t.Beat(id, m.Epoch, opens, written, at, l.now()); ok && r == nil {
 		l.renewals.Store(id, &renewal{Renewal: l.t.Renewal(id)})
 	}
 	l.t.SetLazyTimes(id, m.LazyDirTimes)

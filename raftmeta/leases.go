@@ -34,7 +34,7 @@ type leases struct {
 	renewals     sync.Map     // *renewal by cfs.SessionID; changed under mu
 	deferred     deferredWork // for mu
 
-	mu       sync.Mutex
+	mu       leaseLock
 	expiry   *time.Timer   // calls tickLocked; nil until it is needed
 	expiryAt time.Duration // when it is due, or 0
 	t        *lease.Table
@@ -49,7 +49,11 @@ type leases struct {
 
 func newLeases(n *Node, term uint64, open []fsm.Session, ended <-chan struct{}) *leases {
 	l := &leases{n: n, began: time.Now(), ended: ended, attached: make(chan struct{}), waits: map[cfs.SessionID]int{}, owners: map[cfs.Ino]cfs.SessionID{}}
-	l.t = lease.NewTable(lease.Config{Term: term, LeaseTime: n.cfg.LeaseTime, ShareTime: shareTime, AskAgain: recallAgain, MaxKeys: maxSessionLeases, MaxAll: n.cfg.MaxLeases, MaxOpens: maxSessionOpens})
+	l.t = lease.NewTable(lease.Config{
+		Term: term, LeaseTime: n.cfg.LeaseTime, ShareTime: shareTime, AskAgain: recallAgain,
+		MaxKeys: maxSessionLeases, MaxAll: n.cfg.MaxLeases, MaxOpens: maxSessionOpens, StepWork: leaseStepWork,
+	})
+	l.mu.l = l
 	l.deferred.lock, l.deferred.onAcquire = &l.mu, l.noteLockWait
 	for _, s := range open {
 		l.t.AddSession(s.ID, isService(s.Name))
@@ -85,8 +89,7 @@ func (l *leases) settleLocked() {
 func (l *leases) suspend(id cfs.SessionID) (s fsm.Suspension) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s.Written, s.Complete = l.t.Written(id)
-	l.t.Suspend(id, s.Written, s.Complete)
+	s.Written, s.Complete = l.t.SuspendWritten(id, cfs.MaxXattrValue/8) // More do not fit in the record.
 	return s
 }
 

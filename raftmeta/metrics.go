@@ -48,6 +48,9 @@ type Metrics struct {
 	volumes       *volumes.Metrics
 	leases        prometheus.Gauge // read leases that sessions have
 	retainedBytes prometheus.Gauge
+	leaseRecords  prometheus.Gauge
+	leaseStep     prometheus.Gauge
+	leasesShed    prometheus.Counter
 	leaseLimit    prometheus.Gauge
 	sessions      prometheus.Gauge
 	recalls       *prometheus.CounterVec // by kind
@@ -86,6 +89,9 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		applied:       gauge("applied_index", "Index of the last applied log entry."),
 		leases:        gauge("leases", "Read leases that this leader has granted."),
 		retainedBytes: gauge("retained_log_bytes", "Compacted log that is kept on disk for lagging members."),
+		leaseRecords:  gauge("lease_records", "Read leases and records of opened files in this leader's memory. Both count towards the lease limit."),
+		leaseStep:     gauge("lease_longest_step_records", "Most records and recalls handled in one hold of the lease table's lock, since this node last became the leader."),
+		leasesShed:    counter("lease_records_shed_total", "Read leases and records of closed files that were recalled to free memory."),
 		leaseLimit:    gauge("lease_limit", "Read leases that this server grants at most when it leads."),
 		sessions:      gauge("sessions", "Sessions that this leader serves."),
 		recalls: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -108,6 +114,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	if reg != nil {
 		reg.MustRegister(m.proposals, m.reads, m.readRounds, m.commitSeconds, m.stageSeconds, m.syncs, m.dropped,
 			m.snapshots, m.compactions, m.term, m.isLeader, m.applied, m.slowSyncs, m.diskFree, m.diskFull,
+			m.leaseRecords, m.leaseStep, m.leasesShed,
 			m.journal, m.volumes, tenants.NewMetrics(m.leaderTenants), m.leases, m.leaseLimit, m.retainedBytes, m.sessions, m.recalls, m.lapses, m.refused, m.recallWait, m.nameIndexBuilds)
 	}
 	return m

@@ -69,10 +69,12 @@ func (l *leases) grantRange(ctx context.Context, q *cfs.Query, p stride.Pattern)
 }
 
 // claimRangesLocked recalls the range leases that conflict with a command. Renames, links and
-// unlinks conflict with none, because a holder's commit may be queued behind one.
+// unlinks conflict with none, because a holder's commit may be queued behind one. It may release
+// the lock between operations.
 func (ch *change) claimRangesLocked() {
 	ranges, id, now := &ch.l.t.Ranges, ch.cmd.Session, ch.l.now()
 	for i := range ch.cmd.Ops {
+		ch.l.mu.yield()
 		switch op := &ch.cmd.Ops[i]; {
 		case op.Mask == cfs.SetRelatime:
 		case ch.cmd.Absence == 0 && (op.Lease || op.Kind == cfs.OpWrite && op.Flags&cfs.WriteRanged != 0):

@@ -62,6 +62,7 @@ func (l *leases) watch(ctx context.Context, m *wirepb.Watch) (*wirepb.WatchReply
 			answer = lease.Passive
 		}
 		l.t.Ack(id, a.Id, answer, &attr)
+		l.mu.yield()
 	}
 	defer l.t.Unnotify(id, wake)
 	end := l.now() + watchTime
@@ -114,6 +115,7 @@ func (ls *leaderState) measureLeases(context.Context) error {
 	now, was := l.t.Stats, l.counted
 	l.counted = now
 	m.leases.Set(float64(l.t.Leases()))
+	m.leaseRecords.Set(float64(l.t.Records()))
 	m.sessions.Set(float64(l.t.Sessions()))
 	l.mu.Unlock()
 	for k := lease.Attr; k <= lease.Share; k++ {
@@ -122,6 +124,7 @@ func (ls *leaderState) measureLeases(context.Context) error {
 	m.recalls.WithLabelValues(lease.Sync.String()).Add(float64(now.Syncs - was.Syncs))
 	m.recalls.WithLabelValues(lease.Range.String()).Add(float64(now.Ranges - was.Ranges))
 	m.recalls.WithLabelValues(lease.Locks.String()).Add(float64(now.Locks - was.Locks))
+	m.leasesShed.Add(float64(now.Shed - was.Shed))
 	m.lapses.Add(float64(now.Lapses - was.Lapses))
 	m.refused.Add(float64(now.Refused - was.Refused))
 	return nil

@@ -38,6 +38,7 @@ func (ls *leaderState) syncSelected(ctx context.Context, selected func(*fsm.Sess
 	for _, s := range open {
 		if !isService(s.Name) && selected(&s) {
 			l.t.Sync(&w, s.ID, l.now())
+			l.mu.yield()
 		}
 	}
 	l.mu.Unlock()

@@ -62,7 +62,7 @@ func BenchmarkRegister(b *testing.B) {
 // share a key, which is the most expensive case.
 func BenchmarkLeaseMemory(b *testing.B) {
 	const sessions = 2000
-	t := NewTable(Config{Term: 1, LeaseTime: time.Hour, MaxKeys: b.N, MaxAll: b.N})
+	t := NewTable(Config{Term: 1, LeaseTime: time.Hour, MaxKeys: 2 * b.N, MaxAll: 2 * b.N})
 	var epochs [sessions]uint64
 	for i := range epochs {
 		id := cfs.SessionID(i + 1)

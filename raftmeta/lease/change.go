@@ -17,15 +17,22 @@ type Change struct {
 	// TimesOnly is set before Begin to a directory whose attributes stay, apart from its times.
 	TimesOnly cfs.Ino
 
-	session cfs.SessionID
-	look    bool // it looks behind its names
-	before  int  // commands that go first
-	keys    []*entry
-	follows []*Change // of those, who acquire a directory
-	later   []*Change // who follow this one
-	some    [6]*entry // room for keys
+	session    cfs.SessionID
+	look       bool // it looks behind its names
+	before     int  // commands that go first
+	keys       []*entry
+	follows    []*Change    // of those, who acquire a directory
+	later      []*Change    // who follow this one
+	some       [6]*entry    // room for keys
+	unrecalled []changedKey // keys whose holders a later step recalls
 	// rewrites has the keys that were added without AttrsOnly, if invariants are checked.
 	rewrites []*entry
+}
+
+// changedKey is an entry, and how a change affects it.
+type changedKey struct {
+	e   *entry
+	key Key
 }
 
 // Ordered reports that every earlier command which decides what is behind the names has ended.
@@ -115,7 +122,7 @@ func (t *Table) add(c *Change, k Key, now time.Duration) {
 	if e.mark == c {
 		if !e.markedAll && !k.AttrsOnly {
 			e.markedAll = true
-			t.recallLeases(c, e, k, now)
+			t.startRecalls(c, e, k, now)
 		}
 		return
 	}
@@ -134,7 +141,51 @@ func (t *Table) add(c *Change, k Key, now time.Duration) {
 		e.queue = append(e.queue, c)
 	}
 	c.pend(e)
-	if e.markedAll = !k.AttrsOnly; k.Kind == Open {
+	e.markedAll = !k.AttrsOnly
+	t.startRecalls(c, e, k, now)
+}
+
+// startRecalls recalls the holders of a key that c changes, in this step or a later one. The key is
+// already pending, so it is not granted in between.
+func (t *Table) startRecalls(c *Change, e *entry, k Key, now time.Duration) {
+	others := len(e.holders)
+	if k.Kind == Open {
+		others += len(t.broad)
+	} else if s := t.sessions[c.session]; others > 0 && s != nil && s.leases[e] != nil {
+		// The session's own queries in flight may have read the old state.
+		t.seq++
+		s.leases[e].seq = t.seq
+		others--
+	}
+	if others == 0 {
+		return
+	}
+	if !t.backlog.exhausted() {
+		t.recallHolders(c, e, k, now)
+		return
+	}
+	c.unrecalled = append(c.unrecalled, changedKey{e, k})
+	if !c.incomplete {
+		c.incomplete = true
+		t.backlog.start(&t.backlog.urgent, func() bool { return t.recallNext(c, t.jobTime(now)) })
+	}
+}
+
+// recallNext is the job that works off c.unrecalled.
+func (t *Table) recallNext(c *Change, now time.Duration) (more bool) {
+	if len(c.unrecalled) == 0 {
+		c.incomplete = false
+		c.wake()
+		return false
+	}
+	next := c.unrecalled[0]
+	c.unrecalled = c.unrecalled[1:]
+	t.recallHolders(c, next.e, next.key, now)
+	return true
+}
+
+func (t *Table) recallHolders(c *Change, e *entry, k Key, now time.Duration) {
+	if k.Kind == Open {
 		t.askOpeners(c, e, now)
 	} else {
 		t.recallLeases(c, e, k, now)
@@ -157,13 +208,6 @@ func (c *Change) pend(e *entry) {
 
 // recallLeases recalls the other sessions' leases of the entry e, which c changes as k says.
 func (t *Table) recallLeases(c *Change, e *entry, k Key, now time.Duration) {
-	if len(e.holders) == 0 {
-		return
-	}
-	if s := t.sessions[c.session]; s != nil && s.leases[e] != nil {
-		t.seq++
-		s.leases[e].seq = t.seq
-	}
 	if skipped, ok := t.joinGroup(&c.Wait, c.session, k); ok {
 		for _, s := range skipped {
 			if h := s.leases[e]; h != nil {
@@ -191,9 +235,13 @@ func (t *Table) recallLeases(c *Change, e *entry, k Key, now time.Duration) {
 // recallLease recalls one lease for c, or ends it if it has expired. It reports whether c waits.
 func (t *Table) recallLease(c *Change, h *hold, k Key, now time.Duration) (awaited bool) {
 	switch {
+	case h.detached():
+		t.drop(h)
 	case h.s.id == c.session, h.contentOnly && k.AttrsOnly:
+		t.backlog.work++
 	case h.s.expired(now):
 		t.lapse(h.s)
+		t.drop(h)
 	case c.changesOnlyTimes(h.e.key) && now < h.lazyUntil:
 		t.recallLazily(h, now)
 	default:
@@ -215,7 +263,7 @@ func (t *Table) ask(c *Change, s *session, k Key, now time.Duration) {
 // askOpeners asks the other sessions that may have an inode open.
 func (t *Table) askOpeners(c *Change, e *entry, now time.Duration) {
 	for _, h := range e.holders {
-		if h.s.id != c.session {
+		if h.s.id != c.session && !h.detached() {
 			t.ask(c, h.s, e.key, now)
 		}
 	}
@@ -226,8 +274,27 @@ func (t *Table) askOpeners(c *Change, e *entry, now time.Duration) {
 	}
 }
 
-// End ends a change, applied or given up.
+// End ends a change that has been applied or canceled. c must not be used again.
 func (t *Table) End(c *Change) {
+	c.unrecalled = nil
+	if !c.Waiting() {
+		t.finish(c)
+		return
+	}
+	// The keys stay pending until all recalls are withdrawn. Otherwise the answer to one of them could
+	// end a newer lease.
+	t.backlog.start(&t.backlog.urgent, func() bool {
+		more := t.withdrawNext(&c.Wait)
+		if !more {
+			t.finish(c)
+		}
+		return more
+	})
+}
+
+// finish releases the keys of a change.
+func (t *Table) finish(c *Change) {
+	t.backlog.work += len(c.keys)
 	t.Cancel(&c.Wait)
 	t.ends++
 	c.unfollow()
@@ -244,7 +311,8 @@ func (t *Table) End(c *Change) {
 		if c.changesOnlyTimes(e.key) {
 			e.timesOnly--
 		}
-		if e.pending--; e.pending == 0 {
+		e.pending--
+		if e.pending == 0 {
 			e.changer = 0
 			for _, w := range e.openers {
 				w.opening = nil
@@ -293,7 +361,11 @@ type granted struct {
 // bound is met.
 func (t *Table) Register(g *Grant, id cfs.SessionID, epoch uint64, now time.Duration, keys ...Key) bool {
 	s := t.sessions[id]
-	if g.bad || s == nil || !s.adopted || epoch != s.epoch || s.expired(now) || t.changing(s, keys) || !t.room(s, len(keys), now) {
+	ok := !g.bad && s != nil && s.adopted && epoch == s.epoch && !s.expired(now) && !t.changing(s, keys)
+	if ok {
+		t.makeRoom(s, len(keys), now)
+	}
+	if !ok || !s.adopted || !t.fitsKeys(s, keys) {
 		g.bad = true
 		t.Stats.Refused++
 		return false
@@ -309,6 +381,7 @@ func (t *Table) Register(g *Grant, id cfs.SessionID, epoch uint64, now time.Dura
 		if made {
 			h = t.addHold(s, e)
 		}
+		t.touch(h)
 		t.restoreAttrs(h)
 		g.holds = append(g.holds, granted{h, t.seq, made})
 	}
@@ -328,47 +401,13 @@ func (t *Table) changing(s *session, keys []Key) bool {
 	return false
 }
 
-// room reports that a session may get n leases more. Where they do not fit a session begins anew, without any: that one, or where all
-// together have too many the one that has most. What it still uses it asks for again, and what it does not has gone.
-func (t *Table) room(s *session, n int, now time.Duration) bool {
-	all := t.leases+n > t.cfg.MaxAll
-	if !all && len(s.leases)+n <= t.cfg.MaxKeys {
-		return true
-	}
-	if all {
-		s = t.victim(s)
-	}
-	switch {
-	case s.expired(now):
-		t.lapse(s)
-	case s.adopted:
-		t.renew(s)
-	}
-	return false
-}
-
-// victim returns the session that must drop its leases because the table is full: the last victim
-// until it has done so, and otherwise the one with the most. s is any session.
-func (t *Table) victim(s *session) *session {
-	if last := t.evicted; last != nil && !last.adopted && len(last.leases) > 0 {
-		return last
-	}
-	for _, o := range t.sessions {
-		if len(o.leases) > len(s.leases) || len(o.leases) == len(s.leases) && o.id < s.id {
-			s = o
-		}
-	}
-	t.evicted = s
-	return s
-}
-
 // Standing reports that all that was registered stands still.
 func (t *Table) Standing(g *Grant) bool {
 	if g.bad || g.s == nil || g.s.epoch != g.epoch {
 		return false
 	}
 	for _, r := range g.holds {
-		if r.h.gone || r.h.seq > r.seq {
+		if !r.h.live() || r.h.seq > r.seq {
 			return false
 		}
 	}
@@ -390,7 +429,7 @@ func (t *Table) Tell(g *Grant) bool {
 // session has not been told of it, so it need not be asked to give it back.
 func (t *Table) Withdraw(g *Grant) {
 	for _, r := range g.holds {
-		if !r.made || r.h.gone || r.h.told {
+		if !r.made || !r.h.live() || r.h.told {
 			continue
 		}
 		s, k := r.h.s, r.h.e.key
@@ -415,6 +454,9 @@ func (t *Table) Earn(c *Change, inodes []cfs.Ino, now time.Duration) bool {
 	}
 	n := 0
 	for _, e := range c.keys {
+		if e.key.Kind == List && s.leases[e] != nil {
+			t.touch(s.leases[e]) // The client updates its listing, and never asks for it again.
+		}
 		if e.key.Kind == Name {
 			n += 2
 			if e.pending > 1 {
@@ -422,7 +464,8 @@ func (t *Table) Earn(c *Change, inodes []cfs.Ino, now time.Duration) bool {
 			}
 		}
 	}
-	if !t.room(s, n+len(inodes), now) {
+	t.makeRoom(s, n+len(inodes), now)
+	if !s.adopted || !t.fits(s, n+len(inodes)) {
 		t.Stats.Refused++
 		return false
 	}
@@ -450,6 +493,7 @@ func (t *Table) tell(s *session, e *entry) {
 	if h == nil {
 		h = t.addHold(s, e)
 	}
+	t.touch(h)
 	t.restoreAttrs(h)
 	h.told = true
 }
@@ -458,6 +502,9 @@ func (t *Table) tell(s *session, e *entry) {
 func (t *Table) OpenQuietly(id cfs.SessionID, i cfs.Ino) (mark uint64, ok bool) {
 	s, e := t.sessions[id], t.keys[Key{Kind: Open, Ino: i}]
 	if s == nil || t.opensFull(s) && !t.broad.has(s) || e != nil && e.pending > 0 || t.isShared(id, e) {
+		return 0, false
+	}
+	if !t.fits(s, 2) { // Unlike a real open, a prefetch can be refused.
 		return 0, false
 	}
 	if len(t.broadWriters) > 1 || len(t.broadWriters) == 1 && t.broadWriters[0] != s {
@@ -494,6 +541,7 @@ func (t *Table) Opening(w *Wait, id cfs.SessionID, i cfs.Ino, writes bool, now t
 		e.openers = append(e.openers, w)
 		return false, true
 	}
+	t.makeRoom(s, 1, now)
 	// If the table has all open inodes of the session, a new one has no dirty data outside an exclusive
 	// lease. The session learns from the answer whether the inode is shared.
 	aware := unaware

@@ -9,8 +9,7 @@
 // behind a name, all names of a directory; and with any name, that it may know names of that directory. They live in the leader's memory alone. All of
 // a session's leases lapse together, LeaseTime after the arrival of its last heartbeat
 // that was confirmed. The session has a lease epoch, unique across leaders. A new epoch
-// voids the session's leases: it is given where they lapsed while somebody waited, where
-// they are so many that one more does not fit, and
+// voids the session's leases: it is given where they lapsed while somebody waited, and
 // where the session does not answer recalls though it goes on beating. In that case the old
 // leases count until they lapse, or until the session uses the new epoch, which says that
 // it has dropped them.
@@ -43,6 +42,25 @@
 //
 // Range leases on the bytes of a shared file are in [Ranges].
 //
+// # Limits
+//
+// A record is a lease, or the note that a session has opened a file. If a session or the table nears
+// its limit, the table sheds the oldest records: it recalls them without a waiter (limits.go,
+// shed.go). At the limit it refuses new leases, but still records opens. A session that does not
+// answer while the table needs its memory gets a new epoch.
+//
+// # Steps
+//
+// A step is one hold of the caller's lock. Work that grows with a session's records, or with the
+// holders of many keys, stops when the step has spent Config.StepWork, and [Table.Sweep] continues
+// it (steps.go, detach.go). The holders of a single key are always handled in one step.
+//
+//	mu.Lock()
+//	t.BeginStep()
+//	t.EndSession(id)
+//	more := t.NeedsSweep() // If so, call BeginStep, Sweep and Tick in a later hold.
+//	mu.Unlock()
+//
 // # Order
 //
 // These are all the waits, each for what stands to its right:
@@ -69,11 +87,13 @@
 //     except on content that it leaves as it is.
 //  2. No such lease is granted while another session changes the key, and no lease at all to a
 //     session that has not adopted its epoch.
-//  3. Each lease belongs to an open session, and is listed under both its key and that session.
-//     The total is exact, and at most Config.MaxAll.
+//  3. Each record is listed under its key. It is also listed under an open session, or is detached
+//     and awaits a job. The totals are exact, and the leases are at most Config.MaxAll.
 //  4. A key is in the table only while it has a holder or a pending change. Only a key with a
 //     pending change has waiters.
 //  5. Each recall is indexed by its ID, and is known to its waiters. Tick watches exactly the
-//     sessions with an awaited recall that can expire.
+//     sessions with an awaited recall that can expire. A job ends each obsolete recall.
 //  6. A session that has not reported its open files to this leader counts as having all open.
+//  7. A session's lists by age have exactly its records. Open records are sorted by hold.seq.
+//  8. A record that is marked as being shed has a recall in its session's queue.
 package lease

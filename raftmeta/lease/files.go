@@ -20,7 +20,7 @@ func (t *Table) ReachFile(c *Change, i cfs.Ino, now time.Duration) bool {
 	}
 	if open != nil {
 		for _, h := range open.holders {
-			if h.s.id != c.session && !h.s.expired(now) {
+			if h.s.id != c.session && !h.detached() && !h.s.expired(now) {
 				t.recall(h.s, Key{Kind: Attr, Ino: i, Idle: true}, &c.Wait, now)
 			}
 		}

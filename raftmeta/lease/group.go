@@ -33,18 +33,23 @@ func (t *Table) formGroup(w *Wait, id cfs.SessionID, k Key, skipped []*session) 
 	if len(w.recalls) <= t.fanOut || w.Background {
 		return
 	}
+	// A change of many keys must not scan all its other recalls again for each key.
+	if len(w.recalls) > 2*len(t.sessions)+maxUnindexed {
+		return
+	}
+	t.backlog.work += len(w.recalls) / scansPerUnit
 	ofKey := func(r *Recall) bool { return r.Key.Kind == k.Kind && r.Key.Ino == k.Ino && r.Key.Name == k.Name }
 	g := &group{key: k, skipped: skipped}
 	for _, r := range w.recalls {
 		if ofKey(r) {
-			g.recalls = append(g.recalls, r)
+			g.link(r)
 		}
 	}
 	if len(g.recalls) <= t.fanOut {
 		return
 	}
-	w.recalls = slices.DeleteFunc(w.recalls, ofKey)
-	for _, r := range g.recalls {
+	for _, r := range slices.Backward(g.recalls) { // unlink finds the last one at once.
+		w.unlink(r)
 		r.waits[slices.Index(r.waits, w)] = &g.Wait
 	}
 	g.owner, t.groups[k] = g, g
@@ -68,15 +73,14 @@ func (t *Table) joinGroup(w *Wait, id cfs.SessionID, k Key) (skipped []*session,
 // not cover.
 func (t *Table) closeGroup(k Key) { delete(t.groups, k) }
 
-// leaveGroups removes w from its groups.
-func (t *Table) leaveGroups(w *Wait) {
-	for _, g := range w.groups {
-		g.members = slices.DeleteFunc(g.members, func(m groupMember) bool { return m.w == w })
-		if len(g.members) == 0 {
-			t.dissolve(g)
-		}
+// leaveGroup removes w from a group.
+func (t *Table) leaveGroup(w *Wait, g *group) {
+	w.groups = remove(w.groups, g)
+	t.backlog.work += len(g.members) / scansPerUnit
+	g.members = slices.DeleteFunc(g.members, func(m groupMember) bool { return m.w == w })
+	if len(g.members) == 0 {
+		t.dissolve(g)
 	}
-	w.groups = nil
 }
 
 // dissolve hands the remaining recalls of a group to its members.
@@ -84,11 +88,13 @@ func (t *Table) dissolve(g *group) {
 	if t.groups[g.key] == g {
 		t.closeGroup(g.key)
 	}
+	t.backlog.work += len(g.members)
 	for _, m := range g.members {
 		m.w.groups, m.w.Shared = remove(m.w.groups, g), m.w.Shared || g.Shared
 		for _, r := range g.recalls {
 			if r.s.id != m.id && !m.w.awaits(r) {
-				r.waits, m.w.recalls = append(r.waits, m.w), append(m.w.recalls, r)
+				r.waits = append(r.waits, m.w)
+				m.w.link(r)
 			}
 		}
 		if !m.w.Waiting() {

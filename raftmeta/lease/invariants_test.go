@@ -18,6 +18,8 @@ func TestInvariantsDetectCorruption(t *testing.T) {
 		"(4)": func(tab *Table, _ *Change) { tab.entry(Key{Kind: List, Ino: 8}) },
 		"(5)": func(tab *Table, _ *Change) { tab.asked = nil },
 		"(6)": func(tab *Table, _ *Change) { tab.broad = nil },
+		"(7)": func(tab *Table, _ *Change) { tab.sessions[1].leaseAges = ageList{} },
+		"(8)": func(tab *Table, _ *Change) { tab.keys[key].holders[0].shedID = shedIDBit },
 	} {
 		t.Run(want, func(t *testing.T) {
 			if !invariants.Enabled {

@@ -44,10 +44,12 @@ func (t *Table) recallLazily(h *hold, now time.Duration) {
 
 // earnAttr gives a session the lease of an inode that it has changed.
 func (t *Table) earnAttr(s *session, e *entry, now time.Duration) {
-	if t.tell(s, e); !s.lazyTimes {
+	t.tell(s, e)
+	h := s.leases[e]
+	h.earned = true
+	if !s.lazyTimes {
 		return
 	}
-	h := s.leases[e]
 	if h.lazyUntil = now + lazyFor; e.pending > 0 && e.changer != s.id {
 		t.recallLazily(h, now)
 	}

@@ -88,6 +88,11 @@ func (t *Table) setOpen(h *hold, writes bool, a awareness) {
 	if a != unaware && h.e.alone == h {
 		h.e.alone = nil
 	}
+	if writes {
+		h.s.written[h.e.key.Ino] = struct{}{}
+	} else if h.writes {
+		delete(h.s.written, h.e.key.Ino)
+	}
 	h.writes, h.aware = writes, a
 	h.setActive(h.active && writes)
 	h.moveTo(c)

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -13,6 +14,7 @@ type reader struct {
 	epoch  uint64
 	epochs int
 	kept   []cfs.Ino
+	old    bool // it answers every recall with Dropped, as 0.3.0 does
 }
 
 func newReader(kept ...cfs.Ino) *reader {
@@ -30,6 +32,28 @@ func (r *reader) heartbeat() {
 	}
 }
 
+// watch answers all recalls, and returns them.
+func (r *reader) watch() (served []Recall) {
+	for {
+		due, _ := r.Due(1, nil, 1024, 0)
+		if len(due) == 0 {
+			return served
+		}
+		for _, recall := range due {
+			answer := Dropped
+			switch {
+			case r.old:
+			case recall.Key.Kind == Attr && slices.Contains(r.kept, recall.Key.Ino):
+				answer = StaysOpen
+			case recall.Key.Idle:
+				answer = Closed
+			}
+			r.Ack(1, recall.ID, answer, nil)
+		}
+		served = append(served, due...)
+	}
+}
+
 func (r *reader) open(i cfs.Ino) { r.Opening(new(Wait), 1, i, true, 0) }
 
 // isAsked reports whether another session's open of an inode waits for the reader.
@@ -42,21 +66,23 @@ func (r *reader) isAsked(i cfs.Ino) bool {
 }
 
 func TestClosedFilesCauseNoRecallsOfOthers(t *testing.T) {
-	for _, leased := range []bool{true, false} {
-		r := newReader(1)
+	for _, tc := range []struct{ leased, old bool }{{true, false}, {false, false}, {true, true}, {false, true}} {
+		r, leased := newReader(1), tc.leased
+		r.old = tc.old
 		for i := cfs.Ino(10); i < 5000; i++ {
 			if r.open(i); leased {
 				r.Register(new(Grant), 1, r.epoch, 0, Key{Kind: Attr, Ino: i})
 			}
 			if i%20 == 0 {
+				r.watch()
 				r.heartbeat()
 			}
 			if r.isAsked(2) || !r.isAsked(1) {
 				t.Fatalf("leased %v, at inode %d: asked for an unrelated file %v, for an open one %v", leased, i, r.isAsked(2), r.isAsked(1))
 			}
 		}
-		if r.isAsked(10) || leased && r.epochs > 5 {
-			t.Errorf("leased %v: %d epochs; the first file is still recorded: %v", leased, r.epochs, r.isAsked(10))
+		if r.isAsked(10) || !tc.old && r.epochs > 1 {
+			t.Errorf("%+v: %d epochs; the first file is still recorded: %v", tc, r.epochs, r.isAsked(10))
 		}
 	}
 }

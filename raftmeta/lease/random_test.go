@@ -145,8 +145,15 @@ func (w *world) watch(c *client) {
 	}
 	c.adopt(epoch)
 	for _, r := range due {
+		if r.Key.Idle {
+			c.acks, c.answers[r.ID] = append(c.acks, r), Closed
+			if f := c.files[r.Key.Ino]; f != nil && f.handles > 0 {
+				c.answers[r.ID] = StaysOpen
+			}
+			continue
+		}
 		flush := r.Key.Flush
-		r.Key.Flush = false
+		r.Key.Flush, r.Key.AttrsOnly = false, false
 		delete(c.cache, r.Key)
 		c.recalled[r.Key]++
 		for _, name := range []string{"a", "b"} {
@@ -300,13 +307,17 @@ func (w *world) step() {
 func (w *world) check() {
 	w.tab.check(w.t)
 	w.checkAlone()
-	ordered := len(w.changes) == 0
+	w.checkRecords()
+	ordered := len(w.changes) == 0 || len(w.tab.backlog.urgent) > 0 // It may end a canceled change.
 	for _, run := range w.changes {
 		ordered = ordered || run.c.Ordered()
 		if !run.c.Leave() {
 			limit := testLease + testLease/4
 			if w.busy {
 				limit += testLease
+			}
+			if w.tab.backlog.budget > 0 { // Its sweeps are far slower than real ones.
+				limit += 2 * testLease
 			}
 			if run.c.Waiting() && w.now > run.begun+limit {
 				w.t.Fatalf("a change that began at %v waits at %v", run.begun, w.now)
@@ -327,6 +338,23 @@ func (w *world) check() {
 	for _, run := range w.changes {
 		if run.takes != 0 {
 			w.checkTaken(run)
+		}
+	}
+}
+
+// checkRecords checks that the table knows of everything that a client relies on.
+func (w *world) checkRecords() {
+	for _, c := range w.clients {
+		s := w.tab.sessions[c.id]
+		for k := range c.cache {
+			if w.now < c.deadline && s.leases[w.tab.keys[k]] == nil {
+				w.t.Fatalf("at %v session %d caches %s without a lease", w.now, c.id, k.text())
+			}
+		}
+		for i, f := range c.files {
+			if f.handles > 0 && f.opening == nil && w.tab.openOf(c.id, i) == nil && !w.tab.broad.has(s) {
+				w.t.Fatalf("at %v session %d has inode %d open without a record", w.now, c.id, i)
+			}
 		}
 	}
 }
@@ -355,16 +383,27 @@ func TestRandom(t *testing.T) {
 	testkit.Bulk(t)
 	testkit.Slow(t)
 	leaves, cached, taken, alone := 0, 0, 0, 0
+	var shed, swept uint64
 	for seed := range uint64(100) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		w := &world{t: t, r: r, atOnce: int(seed % 9), busy: seed%4 == 0, tab: NewTable(Config{Term: 1, LeaseTime: testLease, AskAgain: testLease / 4, MaxKeys: 12, MaxAll: 30, MaxOpens: 3 + int(seed%2)*9})}
 		w.tab.fanOut = []int{0, 1, defaultFanOut}[seed/9%3]
+		w.tab.backlog.budget = []int{0, 1, 2, 3, 8}[seed%5]
+		if seed%7 < 3 {
+			w.tab.cfg.MaxKeys, w.tab.cfg.MaxAll = 8, 20
+		}
 		next := cfs.SessionID(1)
 		for range 4 {
 			w.join(&next)
 		}
 		for range 6000 {
 			w.now += time.Duration(r.IntN(40)) * time.Millisecond
+			w.tab.BeginStep()
+			if w.tab.NeedsSweep() && r.IntN(4) > 0 {
+				w.tab.Sweep(w.now)
+				w.tab.BeginStep()
+				swept++
+			}
 			w.tab.Tick(w.now)
 			c := w.clients[r.IntN(len(w.clients))]
 			switch r.IntN(22) {
@@ -381,6 +420,7 @@ func TestRandom(t *testing.T) {
 			case 12, 13, 14:
 				w.open(c)
 			case 11:
+				w.tab.Shed(c.id, []Key{w.key(), {Kind: Names, Ino: w.key().Ino}}, w.now)
 				if r.IntN(50) == 0 {
 					c.give(w.tab)
 					w.tab.EndSession(c.id)
@@ -399,9 +439,14 @@ func TestRandom(t *testing.T) {
 			c.give(w.tab)
 			w.tab.EndSession(c.id)
 		}
-		if len(w.tab.keys)+len(w.tab.recalls)+len(w.tab.sessions)+len(w.tab.asked)+len(w.tab.groups)+len(w.tab.recalled)+w.tab.leases > 0 {
+		w.tab.sweepAll(w.now)
+		shed += w.tab.Stats.Shed
+		if len(w.tab.keys)+len(w.tab.recalls)+len(w.tab.sessions)+len(w.tab.asked)+len(w.tab.groups)+len(w.tab.recalled)+w.tab.Records() > 0 {
 			t.Fatalf("seed %d: %d keys, %d recalls are left", seed, len(w.tab.keys), len(w.tab.recalls))
 		}
+	}
+	if shed < 1000 || swept < 1000 {
+		t.Errorf("only %d records were shed, and %d steps swept", shed, swept)
 	}
 	if leaves < 3000 || cached < 400 || taken < 100 || alone < 200 {
 		t.Errorf("only %d changes, %d leases, %d directories acquired, and %d writers that were alone", leaves, cached, taken, alone)

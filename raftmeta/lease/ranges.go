@@ -113,6 +113,7 @@ func (r *Ranges) Claim(w *Wait, except cfs.SessionID, i cfs.Ino, extents []cfs.E
 		r.recallAll(w, except, i, now)
 		return
 	}
+	r.t.backlog.work += len(r.holds[i]) / scansPerUnit
 	for _, h := range r.holds[i] {
 		overlaps := func(x cfs.Extent) bool { return h.bytes.Overlaps(x.Off, x.End()) }
 		if h.s.id != except && slices.ContainsFunc(extents, overlaps) {
@@ -168,6 +169,7 @@ func (r *Ranges) Return(id cfs.SessionID, i cfs.Ino) {
 		}
 		return h.s.id == id
 	}
+	r.t.backlog.work += len(r.holds[i]) / scansPerUnit
 	if deleteFrom(r.holds, i, of) {
 		r.clock++
 		r.ended[i%cfs.Ino(len(r.ended))] = r.clock

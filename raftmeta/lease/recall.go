@@ -56,23 +56,28 @@ type Wait struct {
 	Late bool
 
 	recalls []*Recall
-	made    []*Recall // from which it has holds
+	index   map[*Recall]int // positions in recalls, if those are many
+	made    []*Recall       // from which it has holds
 	opening *entry
 	claimed []cfs.Ino
 	groups  []*group // that it is a member of
 	owner   *group   // set if this is the wait of a group
 	probe   probe
+	// incomplete is set while a job still has to create some of its recalls.
+	incomplete bool
 }
 
 // Waiting reports that recalls are still open.
-func (w *Wait) Waiting() bool { return len(w.recalls) > 0 || len(w.groups) > 0 || w.opening != nil }
+func (w *Wait) Waiting() bool {
+	return len(w.recalls) > 0 || len(w.groups) > 0 || w.opening != nil || w.incomplete
+}
 
 // awaits reports whether w waits for r. It searches the shorter of their lists.
 func (w *Wait) awaits(r *Recall) bool {
 	if len(r.waits) < len(w.recalls) {
 		return slices.Contains(r.waits, w)
 	}
-	return slices.Contains(w.recalls, r)
+	return w.isLinked(r)
 }
 
 func (w *Wait) wake() { poke(w.Wake) }
@@ -102,7 +107,17 @@ func remove[T comparable](list []T, x T) []T {
 // recall asks s for k on behalf of w, nil for nobody. Whoever waits for the same waits
 // for the same recall; but a report that is on its way, or who has an inode open, may be older than the question.
 func (t *Table) recall(s *session, k Key, w *Wait, now time.Duration) *Recall {
+	t.backlog.work++
 	r := s.recalls[k]
+	// An obsolete recall ends without an answer, so it must not get a new waiter.
+	switch {
+	case r == nil || !r.obsolete():
+	case k.Kind == Share: // Its end could reorder the holders that the caller iterates over.
+		r = nil
+	default:
+		t.endObsolete(r)
+		r = s.recalls[k]
+	}
 	if r == nil || (k.Kind == Report || k.Kind == Share || k.Kind == Sync) && r.isSent {
 		r = &Recall{ID: t.next(), Key: k, s: s, at: now, sooner: s.last}
 		if s.last != nil {
@@ -154,7 +169,7 @@ func (t *Table) await(w *Wait, r *Recall, now time.Duration) {
 		}
 	}
 	r.waits = append(r.waits, w)
-	w.recalls = append(w.recalls, r)
+	w.link(r)
 }
 
 // reissue gives r a new ID, so that a response to the old one does not complete it.
@@ -172,9 +187,10 @@ func (t *Table) release(r *Recall) {
 	}
 	waits := r.waits
 	r.waits = nil
+	t.backlog.work += len(waits)
 	t.unasked(r)
 	for _, w := range waits {
-		w.recalls = remove(w.recalls, r)
+		w.unlink(r)
 		switch {
 		case w.owner != nil && len(w.recalls) <= t.fanOut:
 			t.dissolve(w.owner)
@@ -199,6 +215,10 @@ func (t *Table) done(r *Recall) {
 	t.release(r)
 	delete(t.recalls, r.ID)
 	s := r.s
+	t.backlog.work++
+	if s.unswept == r {
+		s.unswept = r.later
+	}
 	if s.recalls[r.Key] == r {
 		delete(s.recalls, r.Key)
 	}
@@ -212,7 +232,7 @@ func (t *Table) done(r *Recall) {
 	} else {
 		s.last = r.sooner
 	}
-	if s.first == nil {
+	if s.first == nil && t.recalled[s.id] == s {
 		delete(t.recalled, s.id)
 	}
 }
@@ -263,26 +283,50 @@ func (t *Table) TellHolds(id cfs.SessionID, held []cfs.Ino, more bool, now time.
 	}
 }
 
-// Cancel ends a wait: recalls that nobody waits for any more are withdrawn.
-func (t *Table) Cancel(w *Wait) {
-	for _, r := range w.recalls {
-		r.waits = remove(r.waits, w)
-		if len(r.waits) == 0 {
-			t.unasked(r)
-			if !r.Held && r.lazyAt == 0 {
-				t.done(r)
-			}
+// withdrawNext makes w stop waiting for one recall or group. It returns false if none was left.
+func (t *Table) withdrawNext(w *Wait) bool {
+	if n := len(w.groups); n > 0 {
+		t.leaveGroup(w, w.groups[n-1])
+		return true
+	}
+	if len(w.recalls) == 0 {
+		return false
+	}
+	r := w.recalls[len(w.recalls)-1]
+	w.unlink(r)
+	r.waits = remove(r.waits, w)
+	if len(r.waits) == 0 {
+		t.unasked(r)
+		if !r.Held && r.lazyAt == 0 {
+			t.done(r)
 		}
 	}
-	w.recalls, w.probe = nil, probe{}
-	t.leaveGroups(w)
-	t.Ranges.unclaim(w)
-	for _, r := range w.made {
-		if r.making--; r.making == 0 {
+	return true
+}
+
+// announceHolds lets Due deliver the recalls for which an ended change has created holds.
+func (t *Table) announceHolds(made []*Recall) {
+	t.backlog.start(&t.backlog.urgent, func() bool {
+		r := made[0]
+		made = made[1:]
+		r.making--
+		if r.making == 0 {
 			r.s.wake()
 		}
+		return len(made) > 0
+	})
+}
+
+// Cancel ends a wait, and withdraws the recalls that have no other waiter.
+func (t *Table) Cancel(w *Wait) {
+	for more := true; more; {
+		more = t.withdrawNext(w)
 	}
-	w.made = nil
+	t.Ranges.unclaim(w)
+	if len(w.made) > 0 {
+		t.announceHolds(w.made)
+	}
+	w.made, w.probe = nil, probe{}
 	if e := w.opening; e != nil {
 		w.opening = nil
 		e.openers = remove(e.openers, w)
@@ -340,7 +384,14 @@ const (
 // Ack takes a session's answer to a recall. One that does not fit, or is of a recall that has
 // ended, changes nothing.
 func (t *Table) Ack(id cfs.SessionID, recall uint64, a Answer, attr *cfs.Attr) {
+	if s := t.sessions[id]; s != nil && recall&shedIDBit != 0 {
+		t.ackShed(s, recall, a)
+		return
+	}
 	r := t.recalls[recall]
+	if r != nil && r.obsolete() && !r.Held { // The answer may be older than a lease of the new epoch.
+		return
+	}
 	if r == nil || r.s.id != id {
 		return
 	}
@@ -414,7 +465,9 @@ func (t *Table) Due(id cfs.SessionID, out []Recall, limit int, now time.Duration
 	if s == nil {
 		return out, 0
 	}
+	before, scanned := len(out), 0
 	for r := s.first; r != nil && len(out) < limit; r = r.later {
+		scanned++
 		if r.making > 0 { // a release would come before the hold
 			continue
 		}
@@ -432,6 +485,11 @@ func (t *Table) Due(id cfs.SessionID, out []Recall, limit int, now time.Duration
 		}
 		r.isSent, r.sent = true, now
 		out = append(out, Recall{ID: r.ID, Key: r.Key, Held: r.Held})
+	}
+	t.backlog.work += scanned / scansPerUnit
+	// A client answers the recalls of one reply together, so shedding gets replies of its own.
+	if len(out) == before && s.shed.pending() > 0 {
+		return t.dueShed(s, out, limit, now, next)
 	}
 	return out, next
 }

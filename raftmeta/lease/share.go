@@ -110,12 +110,12 @@ func (o *opener) tellAll(holders []*hold) {
 // tellHolder asks a holder. If there are many, it shares a recall that has been sent already, provided
 // that the answer will make the holder aware.
 func (o *opener) tellHolder(h *hold) {
-	if h.s.id == o.id {
+	if h.s.id == o.id || h.detached() {
 		return
 	}
 	crowded := len(o.e.writers()) > o.t.fanOut || !h.writes && len(o.e.holders) > o.t.fanOut
 	r := h.s.recalls[shareKey(o.ino, o.writes && h.writes)]
-	if crowded && r != nil && h.unawareSeq <= r.seq && (r.Key.Flush || !h.s.expired(o.now)) {
+	if crowded && r != nil && !r.obsolete() && h.unawareSeq <= r.seq && (r.Key.Flush || !h.s.expired(o.now)) {
 		o.t.await(o.w, r, o.now)
 		return
 	}
@@ -127,7 +127,7 @@ func (o *opener) tellHolder(h *hold) {
 func (o *opener) tellSome(holders []*hold, n int) {
 	first, asked := int(o.t.counter%uint64(len(holders))), 0
 	for k := 0; k < len(holders) && asked < n; k++ {
-		if s := holders[(first+k)%len(holders)].s; s.id != o.id && !s.expired(o.now) {
+		if s := holders[(first+k)%len(holders)].s; s.id != o.id && !s.ended && !s.expired(o.now) {
 			o.tell(s)
 			asked++
 		}
@@ -204,7 +204,7 @@ func (t *Table) writes(id cfs.SessionID, open *entry) bool {
 // session s turns out to have had it open all along. The writer then asks again.
 func (t *Table) notAlone(s *session, i cfs.Ino) {
 	e := t.keys[Key{Kind: Open, Ino: i}]
-	if h := e.alone; h != nil && h.s != s {
+	if h := e.alone; h != nil && h.s != s && !h.detached() {
 		e.alone = nil
 		t.renew(h.s)
 	}
@@ -272,4 +272,7 @@ func (t *Table) shared(r *Recall, a Answer) {
 		}
 	}
 	t.setOpen(h, writes, aware)
+	if a == Writes && len(r.s.passes) > 0 {
+		t.touch(h) // A pass that began before this answer must not turn the writer into a reader.
+	}
 }

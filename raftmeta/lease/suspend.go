@@ -16,13 +16,24 @@ func (t *Table) Written(id cfs.SessionID) (inodes []cfs.Ino, complete bool) {
 	if s == nil {
 		return nil, true
 	}
-	for e, h := range s.opens {
-		if h.writes {
-			inodes = append(inodes, e.key.Ino)
-		}
+	t.backlog.work += len(s.written) / scansPerUnit
+	return slices.Sorted(maps.Keys(s.written)), t.knowsWritten(s)
+}
+
+func (t *Table) knowsWritten(s *session) bool { return !s.writes && t.unattached[s.id] == nil }
+
+// SuspendWritten is like Suspend with the result of Written, which it returns. A list of more than
+// limit files is returned as empty and incomplete, although the table keeps them all.
+func (t *Table) SuspendWritten(id cfs.SessionID, limit int) (inodes []cfs.Ino, complete bool) {
+	s := t.sessions[id]
+	if s == nil {
+		return nil, true
 	}
-	slices.Sort(inodes)
-	return inodes, !s.writes && t.unattached[id] == nil
+	if len(s.written) <= limit {
+		inodes, complete = t.Written(id)
+	}
+	t.Suspend(id, nil, t.knowsWritten(s))
+	return inodes, complete
 }
 
 // Suspend drops the read leases of a silent session, and replaces its open files with a result of
@@ -36,11 +47,13 @@ func (t *Table) Suspend(id cfs.SessionID, written []cfs.Ino, complete bool) {
 	s.suspended = true
 	t.void(s)
 	t.renew(s)
-	for _, h := range s.opens {
-		if !h.writes {
+	t.sweepOpens(s, t.seq, func(h *hold) {
+		if h.writes {
+			h.setActive(true)
+		} else {
 			t.drop(h)
 		}
-	}
+	})
 	delete(t.unattached, id)
 	t.setBroad(s, !complete, !complete)
 	for _, i := range written {
@@ -63,19 +76,10 @@ func (t *Table) SetAbsent(id cfs.SessionID, absent bool) {
 		t.Ranges.Return(id, i)
 	}
 	t.setBroad(s, t.broad.has(s), false)
-	for _, h := range s.opens {
-		t.setOpen(h, false, unaware)
-	}
-	for r := s.first; r != nil; {
-		later := r.later
-		if r.Key.Kind == Share {
-			t.takeBack(s, r.Key.Ino, r.Key.Flush)
-		}
-		if !r.lapses() {
-			t.done(r)
-		}
-		r = later
-	}
+	t.seq++
+	s.absentAt = t.seq
+	t.sweepRecalls(s)
+	t.sweepOpens(s, s.absentAt, func(h *hold) { t.setOpen(h, false, unaware) })
 	t.audit()
 }
 
@@ -125,7 +129,7 @@ func (t *Table) Recalled() iter.Seq[cfs.SessionID] { return maps.Keys(t.recalled
 func (t *Table) awaited(id cfs.SessionID) iter.Seq[*Recall] {
 	return func(yield func(*Recall) bool) {
 		if s := t.sessions[id]; s != nil {
-			for r := s.first; r != nil && (len(r.waits) == 0 || yield(r)); r = r.later {
+			for r := s.first; r != nil && (len(r.waits) == 0 || r.obsolete() || yield(r)); r = r.later {
 			}
 		}
 	}

@@ -2,6 +2,7 @@ package lease
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -32,41 +33,58 @@ func (w *Wait) Awaited() (ids []cfs.SessionID) {
 func (t *Table) ForgetSnapshot(slot uint16, now time.Duration) {
 	var readers []*session
 	for _, s := range t.sessions {
-		if s.snapshotLeases[slot] > 0 {
+		if len(s.snapshotLeases[slot]) > 0 {
 			readers = append(readers, s)
 		}
 	}
 	slices.SortFunc(readers, byID)
-	for _, s := range readers {
-		if s.snapshotLeases[slot] > maxSnapshotRecalls {
-			t.renew(s)
-			continue
-		}
-		var keys []Key
-		for e := range s.leases {
-			if e.key.Ino.IsSnapshot() && e.key.Ino.SnapshotSlot() == slot {
-				keys = append(keys, e.key)
+	t.backlog.work += len(t.sessions) / scansPerUnit
+	var holds []*hold // of the reader whose turn it is
+	t.backlog.start(&t.backlog.urgent, func() bool {
+		switch {
+		case len(holds) > 0:
+			if h := holds[0]; h.live() {
+				t.recall(h.s, h.e.key, nil, t.jobTime(now))
 			}
+			holds = holds[1:]
+		case len(readers) == 0:
+			return false
+		case len(readers[0].snapshotLeases[slot]) > maxSnapshotRecalls:
+			t.renew(readers[0])
+			readers = readers[1:]
+		default:
+			holds = slices.SortedFunc(maps.Keys(readers[0].snapshotLeases[slot]), bySeq)
+			t.backlog.work += len(holds) / scansPerUnit
+			readers = readers[1:]
 		}
-		slices.SortFunc(keys, func(a, b Key) int {
-			return cmp.Or(cmp.Compare(a.Ino, b.Ino), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
-		})
-		for _, k := range keys {
-			t.recall(s, k, nil, now)
-		}
-	}
+		return true
+	})
 }
 
-// countSnapshotLease updates snapshotLeases for a lease that begins (1) or ends (-1).
-func (s *session) countSnapshotLease(i cfs.Ino, by int) {
-	if !i.IsSnapshot() {
+func bySeq(a, b *hold) int { return cmp.Compare(a.seq, b.seq) }
+
+// addSnapshotLease adds a lease to snapshotLeases if its inode is in a snapshot.
+func (s *session) addSnapshotLease(h *hold) {
+	if !h.e.key.Ino.IsSnapshot() {
 		return
 	}
 	if s.snapshotLeases == nil {
-		s.snapshotLeases = map[uint16]int{}
+		s.snapshotLeases = map[uint16]map[*hold]struct{}{}
 	}
-	slot := i.SnapshotSlot()
-	if s.snapshotLeases[slot] += by; s.snapshotLeases[slot] == 0 {
+	slot := h.e.key.Ino.SnapshotSlot()
+	if s.snapshotLeases[slot] == nil {
+		s.snapshotLeases[slot] = map[*hold]struct{}{}
+	}
+	s.snapshotLeases[slot][h] = struct{}{}
+}
+
+func (s *session) removeSnapshotLease(h *hold) {
+	if !h.e.key.Ino.IsSnapshot() {
+		return
+	}
+	slot := h.e.key.Ino.SnapshotSlot()
+	delete(s.snapshotLeases[slot], h)
+	if len(s.snapshotLeases[slot]) == 0 {
 		delete(s.snapshotLeases, slot)
 	}
 }

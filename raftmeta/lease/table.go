@@ -56,8 +56,11 @@ type Config struct {
 	ShareTime time.Duration // that a session which is there may take to commit what it has written to an inode that another opens
 	AskAgain  time.Duration // between two deliveries of a recall
 	MaxKeys   int           // leases of a session
-	MaxAll    int           // leases of all sessions
+	MaxAll    int           // leases and open records of all sessions; see limits.go
 	MaxOpens  int           // open inodes of a session beyond its number of leases; see opens.go
+	// StepWork is the number of records and recalls after which a step leaves its remaining work to
+	// Table.Sweep. If it is zero, every call finishes its work.
+	StepWork int
 }
 
 // Stats count what has happened.
@@ -68,6 +71,7 @@ type Stats struct {
 	Locks   uint64            // and of kind Locks
 	Lapses  uint64
 	Refused uint64 // grants
+	Shed    uint64 // records; their recalls are not in Recalls
 }
 
 // freeEntries bounds the entries that are kept for use again.
@@ -90,13 +94,16 @@ type Table struct {
 	groups     map[Key]*group             // those that requests may join
 	keys       map[Key]*entry
 	recalls    map[uint64]*Recall
-	leases     int
+	leases     int // including the detached ones
+	opens      int // likewise
+	detached   int // records of both kinds; see detach.go
+	backlog    backlog
 	free       []*entry
 
 	// broad are the sessions that count as having every inode open: the unattached, and those with too
 	// many. broadWriters are those of them that may write.
 	broad, broadWriters sessionSet
-	evicted             *session      // the last that got a new epoch because the table was full
+	scanCredit          int           // see makeRoom
 	stalledUntil        time.Duration // see DiscountStall
 	fanOut              int           // defaultFanOut, except in tests
 
@@ -123,12 +130,23 @@ type session struct {
 	untold bool
 	toldTo cfs.Ino
 	notify chan struct{}
-	// snapshotLeases counts its leases on the inodes of each snapshot, by slot.
-	snapshotLeases map[uint16]int
+	// snapshotLeases has its leases on the inodes of each snapshot, by slot.
+	snapshotLeases map[uint16]map[*hold]struct{}
 	suspended      bool // see Suspend
 	absent         bool // see SetAbsent
 	openList       openList
 	lazyTimes      bool
+
+	leaseAges, openAges ageList
+	written             map[cfs.Ino]struct{} // the open records with hold.writes
+	shed                shedder
+
+	// See detach.go.
+	ended              bool
+	voidedAt, absentAt uint64  // Table.seq when its leases last ended, and its last absence began
+	unswept            *Recall // the first recall that may be obsolete
+	sweeping           bool    // a job advances unswept
+	passes             []openPass
 }
 
 // entry is a key that somebody holds or changes.
@@ -158,6 +176,7 @@ type hold struct {
 	told bool // the session may know of it
 	// contentOnly marks an Attr of which the session has kept only the content; see content.go.
 	contentOnly bool
+	earned      bool // an Attr that came with a change of the session
 
 	// Of an Open; see setOpen.
 	writes     bool
@@ -167,12 +186,16 @@ type hold struct {
 	unawareSeq uint64 // the answers to earlier recalls do not raise aware
 
 	lazyUntil time.Duration // see lazytimes.go
+
+	older, newer *hold  // in an ageList
+	shedID       uint64 // of the recall that sheds it
 }
 
 // NewTable makes an empty table.
 func NewTable(cfg Config) *Table {
 	t := &Table{cfg: cfg, sessions: map[cfs.SessionID]*session{}, unattached: map[cfs.SessionID]*session{}, recalled: map[cfs.SessionID]*session{},
 		groups: map[Key]*group{}, keys: map[Key]*entry{}, recalls: map[uint64]*Recall{}, fanOut: defaultFanOut}
+	t.backlog.budget = cfg.StepWork
 	t.Ranges = Ranges{t: t, holds: map[cfs.Ino][]rangeHold{}, claims: map[cfs.Ino][]claim{}}
 	return t
 }
@@ -190,6 +213,7 @@ func (t *Table) AddSession(id cfs.SessionID, fresh bool) {
 	}
 	s := &session{id: id, epoch: t.next(), leases: map[*entry]*hold{}, opens: map[*entry]*hold{}, recalls: map[Key]*Recall{}}
 	t.sessions[id], s.renewal.leaseTime = s, t.cfg.LeaseTime
+	s.written, s.shed.lastID = map[cfs.Ino]struct{}{}, shedIDBit|t.cfg.Term<<32
 	if !fresh {
 		t.unattached[id], s.untold = s, true
 		t.setBroad(s, true, false)
@@ -217,15 +241,11 @@ func (t *Table) EndSession(id cfs.SessionID) {
 	for i := range s.ranged {
 		t.Ranges.Return(id, i)
 	}
-	for s.first != nil {
-		t.done(s.first)
-	}
-	for _, h := range s.leases {
-		t.drop(h)
-	}
-	for _, h := range s.opens {
-		t.drop(h)
-	}
+	opens, count := s.openAges, len(s.opens)
+	s.ended, s.opens, s.openAges, s.written = true, nil, ageList{}, nil
+	s.shed.cancel()
+	t.void(s)
+	t.sweepRecords(opens, count)
 	s.wake()
 	t.audit()
 }
@@ -247,7 +267,7 @@ func (t *Table) Counts(id cfs.SessionID) (leases, opens int) {
 // Sessions returns the number of sessions.
 func (t *Table) Sessions() int { return len(t.sessions) }
 
-// Leases is the number of leases of all sessions.
+// Leases returns the number of leases of all sessions, including those that await Sweep.
 func (t *Table) Leases() int { return t.leases }
 
 // Beat takes a confirmed heartbeat that arrived at a time, with the epoch that the session
@@ -259,35 +279,16 @@ func (t *Table) Beat(id cfs.SessionID, epoch uint64, opens []cfs.Ino, written in
 	if s == nil {
 		return 0, false
 	}
-	fresh := t.unattached[id] == nil
-	if epoch != s.epoch && (epoch != 0 || !fresh) {
+	if !t.acceptsList(s, epoch) {
 		return s.epoch, true
 	}
-	if !fresh {
-		delete(t.unattached, id)
-		t.setBroad(s, false, s.writes)
-		s.openList.listed = len(opens)
-	}
-	if s.suspended && epoch != 0 { // This heartbeat lists all its open files.
-		s.suspended = false
-		t.setBroad(s, false, false)
-	}
-	if epoch != 0 && s.openList.due {
-		t.forgetClosed(s, opens)
-	}
-	for n, i := range opens {
-		h, added := t.addOpen(s, i, n < written, unaware)
-		if added {
-			t.notAlone(s, i)
-		} else if h != nil {
-			t.setUnaware(h)
-		}
-	}
+	t.ListOpens(id, epoch, opens, written)
 	if epoch == 0 {
 		return s.epoch, true
 	}
+	t.endList(s)
 	t.adopt(s)
-	if t.overdue(s, now) || t.hasManyClosed(s) {
+	if t.overdue(s, now) || t.needsList(s) {
 		t.renew(s)
 	} else {
 		s.extend(arrived)
@@ -308,6 +309,7 @@ func (t *Table) adopt(s *session) {
 func (t *Table) renew(s *session) {
 	s.stopRenewal()
 	s.epoch, s.adopted = t.next(), false
+	s.shed.cancel()
 	s.openList = openList{due: true, since: t.seq, earlier: min(len(s.opens), t.cfg.MaxKeys+t.cfg.MaxOpens)}
 	s.wake()
 }
@@ -318,7 +320,7 @@ func (t *Table) overdue(s *session, now time.Duration) bool {
 		return false
 	}
 	for r := s.first; r != nil; r = r.later {
-		if !r.lapses() || len(r.waits) == 0 {
+		if !r.lapses() || len(r.waits) == 0 || r.obsolete() {
 			continue
 		}
 		if r.Key.Kind != Share {
@@ -331,41 +333,30 @@ func (t *Table) overdue(s *session, now time.Duration) bool {
 	return false
 }
 
-// void drops all leases of a session. What it was asked about open inodes is answered by holds.
-func (t *Table) void(s *session) {
-	for r := s.first; r != nil; {
-		later := r.later
-		switch {
-		case r.Key.Kind == Open:
-			t.held(r)
-		case r.Key.Kind == Share && r.lapses():
-			t.shared(r, 0)
-			t.done(r)
-		case r.lapses():
-			t.done(r)
-		}
-		r = later
-	}
-	for _, h := range s.leases {
-		t.drop(h)
-	}
-}
-
 // lapse ends the leases of a session whose time has passed while somebody waited.
 func (t *Table) lapse(s *session) {
 	t.Stats.Lapses++
+	t.backlog.work++
 	t.void(s)
 	t.renew(s)
 }
 
-// Tick lapses what is due. It returns when it is to be called again, 0 for never.
+// Tick ends the expired leases that requests wait for. It returns the time of its next call, which
+// is now if the step has spent its budget, or 0 if none is needed.
 func (t *Table) Tick(now time.Duration) time.Duration {
 	defer t.audit()
 	for s := t.asked.first(now); s != nil; s = t.asked.first(now) {
 		if now < s.deadline {
 			return s.deadline
 		}
-		t.lapse(s)
+		if t.backlog.exhausted() {
+			return max(now, 1)
+		}
+		t.backlog.work++
+		// A session that has lapsed or ended stays in the queue until its recalls are swept.
+		if !t.sweepRecall(s) {
+			t.lapse(s)
+		}
 	}
 	return 0
 }
@@ -411,13 +402,17 @@ func (t *Table) addHold(s *session, e *entry) *hold {
 	h := &hold{s: s, e: e, at: len(e.holders), seq: t.seq, class: awareReader}
 	e.holders = append(e.holders, h)
 	s.of(e.key.Kind)[e] = h
-	if e.key.Kind != Open {
+	s.agesOf(e.key.Kind).push(h)
+	t.backlog.work++
+	if e.key.Kind == Open {
+		t.opens++
+	} else {
 		if invariants.Enabled {
 			checkGrant(s, e)
 		}
 		t.leases++
 		t.closeLeaseGroups(e.key)
-		s.countSnapshotLease(e.key.Ino, 1)
+		s.addSnapshotLease(h)
 	}
 	return h
 }
@@ -436,22 +431,39 @@ func (t *Table) drop(h *hold) {
 	e.holders[h.at].at = h.at
 	e.holders[last] = nil
 	e.holders = e.holders[:last]
-	delete(h.s.of(e.key.Kind), e)
-	if e.key.Kind != Open {
-		t.leases--
-		h.s.countSnapshotLease(e.key.Ino, -1)
+	if h.detached() {
+		t.detached-- // The session may have a new record of the same key.
+	} else {
+		h.s.remove(h)
 	}
+	if e.key.Kind == Open {
+		t.opens--
+	} else {
+		t.leases--
+	}
+	t.backlog.work++
 	h.gone = true
 	t.retire(e)
+}
+
+// remove takes a record out of the session's indexes.
+func (s *session) remove(h *hold) {
+	k := &h.e.key
+	delete(s.of(k.Kind), h.e)
+	s.agesOf(k.Kind).remove(h)
+	if k.Kind == Open {
+		delete(s.written, k.Ino)
+	} else {
+		s.removeSnapshotLease(h)
+	}
 }
 
 // addOpen records that a session has an inode open, and whether it may write to it. A new hold has
 // the given awareness. The hold is nil if the session has too many.
 func (t *Table) addOpen(s *session, i cfs.Ino, writes bool, a awareness) (h *hold, added bool) {
 	k := Key{Kind: Open, Ino: i}
-	if h := s.opens[t.keys[k]]; h != nil { // An answer in flight is older.
-		t.seq++
-		h.seq = t.seq
+	if h := s.opens[t.keys[k]]; h != nil {
+		t.touch(h)
 		t.setOpen(h, h.writes || writes, h.aware)
 		h.setActive(h.active || writes)
 		return h, false

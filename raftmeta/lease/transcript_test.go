@@ -69,6 +69,9 @@ func (s *script) epochOf(id, w string) uint64 {
 	if w == "now" {
 		return s.tab.sessions[s.id(id)].epoch
 	}
+	if rest, ok := strings.CutPrefix(w, "shed."); ok {
+		return shedIDBit | s.epochOf(id, rest)
+	}
 	term, n, ok := strings.Cut(w, ".")
 	if !ok {
 		return s.num(w)
@@ -76,7 +79,12 @@ func (s *script) epochOf(id, w string) uint64 {
 	return s.num(term)<<32 + s.num(n)
 }
 
-func show(n uint64) string { return fmt.Sprintf("%d.%d", n>>32, n&0xffffffff) }
+func show(n uint64) string {
+	if n&shedIDBit != 0 {
+		return "shed." + show(n&^shedIDBit)
+	}
+	return fmt.Sprintf("%d.%d", n>>32, n&0xffffffff)
+}
 
 func (k Key) text() string {
 	switch k.Kind {
@@ -131,15 +139,23 @@ func (s *script) line(w []string) {
 		due, next := s.tab.Due(s.id(w[1]), nil, 100, s.now)
 		s.say("%s %v", show(epoch), ok)
 		for _, r := range due {
-			held := ""
+			flag := ""
 			if r.Held {
-				held = " held"
+				flag = " held"
 			}
-			s.say("recall %s %s%s", show(r.ID), r.Key.text(), held)
+			switch {
+			case r.Key.Idle:
+				flag = " probe"
+			case r.Key.AttrsOnly:
+				flag = " attrs-only"
+			}
+			s.say("recall %s %s%s", show(r.ID), r.Key.text(), flag)
 		}
 		if next > 0 {
 			s.say("again at %d", next.Milliseconds())
 		}
+	case "shed":
+		s.tab.Shed(s.id(w[1]), s.keys(w[2:]), s.now)
 	case "counts":
 		leases, opens := s.tab.Counts(s.id(w[1]))
 		s.say("%d leases, %d open", leases, opens)
@@ -157,7 +173,7 @@ func (s *script) call(w []string) {
 		} else if r := s.tab.sessions[s.id(w[1])].recalls[s.keys(w[2:3])[0]]; r != nil {
 			id = r.ID
 		}
-		kind := map[string]Answer{"dropped": Dropped, "open": StaysOpen, "report": Reported, "writes": Writes}[w[3]]
+		kind := map[string]Answer{"dropped": Dropped, "open": StaysOpen, "report": Reported, "writes": Writes, "closed": Closed}[w[3]]
 		var a cfs.Attr
 		if len(w) > 4 {
 			a.Ino = cfs.Ino(s.num(w[4]))

@@ -122,7 +122,7 @@ func (f *flags) common(cmd *cobra.Command, dataDir string) {
 	fl.DurationVar(&f.cfg.Timeouts.SessionLimit, "session-limit", node.DefaultSessionLimit, "how long a silent client keeps its session while no other client needs its files or locks; the leader's value applies")
 	fl.DurationVar(&f.cfg.Timeouts.Election, "election-timeout", node.DefaultElectionTimeout, "least time without a leader before this voter starts an election")
 	fl.IntVar(&f.cfg.MaxConnections, "max-connections", 0, "connections to accept, including those reserved for servers and administrators (default: from the limit on open files and the memory)")
-	fl.IntVar(&f.cfg.MaxLeases, "max-leases", 0, "read leases that the leader grants to all clients together (default: as many as fit in 1/16 of the memory)")
+	fl.IntVar(&f.cfg.MaxLeases, "max-leases", 0, "read leases and opened files that the leader tracks for all clients together (default: as many as fit in 1/16 of the memory)")
 	fl.Var(&f.inline, "max-inline-data", "total size of the small files that are stored in the metadata, at least 1GiB; the leader's value applies (default: 1/16 of the smallest metadata disk)")
 	fl.Var(&f.cache, "metadata-cache", "size of a voter's cache of metadata blocks (default: 1/16 of the memory, at least 256MiB)")
 	fl.Var(&f.trace, "trace", "record request latencies for \"cfs admin trace\"")
