@@ -42,6 +42,7 @@ type plan struct {
 	OutAfter            time.Duration
 	Hardware            node.Machine `json:",omitzero"` // of each server
 	MaxConnections      int          `json:",omitempty"`
+	MaxLeases           int          `json:",omitempty"`
 	// Level, if set, is the feature level at the start. The sites are upgraded during the faults.
 	Level cfs.Level `json:",omitempty"`
 
@@ -149,6 +150,7 @@ func randomPlan(seed uint64) plan {
 		p.Workloads = []string{"regions"}
 	}
 	p.pickOutage(rng)
+	p.MaxLeases = pick(rng, 0, 0, 0, 0, 200, 600) // With a small limit, the leader keeps shedding.
 	return p
 }
 

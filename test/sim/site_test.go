@@ -64,7 +64,7 @@ func newSite(r *run, name string, l layout) *site {
 
 func (s *site) configure(cfg *node.Config) {
 	// The defaults depend on the real machine's memory.
-	cfg.MaxLeases, cfg.MaxConnections, cfg.MetadataCacheBytes = 1<<18, cmp.Or(s.MaxConnections, 256), 256<<20
+	cfg.MaxLeases, cfg.MaxConnections, cfg.MetadataCacheBytes = cmp.Or(s.MaxLeases, 1<<18), cmp.Or(s.MaxConnections, 256), 256<<20
 	cfg.Machine = s.Hardware
 	cfg.OutAfter, cfg.Timeouts.SessionLimit = s.OutAfter, sessionLimit
 	cfg.ClockJump = func() time.Duration { return time.Duration(s.clockJumps[cfg.NodeID].Load()) }
