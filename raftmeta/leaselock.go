@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// leaseStepWork is the budget of one hold of leases.mu. A unit takes up to about a microsecond.
+// leaseStepWork is the budget of one hold of leases.mu. A unit takes about a microsecond.
 const leaseStepWork = 1024
 
 // leaseLock is the mutex of the lease table. Each hold is one step of the table. The lock measures

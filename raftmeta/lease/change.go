@@ -394,7 +394,7 @@ func (g *Grant) Made() bool { return len(g.holds) > 0 }
 // changing reports whether one of the keys is being changed, by a command or under another session's range lease.
 func (t *Table) changing(s *session, keys []Key) bool {
 	for _, k := range keys {
-		if e := t.keys[k]; e != nil && e.pending > 0 || t.Ranges.heldByOther(s.id, k.Ino) || s.isAnswering(k) {
+		if e := t.keys[k]; e != nil && e.pending > 0 || t.Ranges.heldByOther(s.id, k.Ino) || t.isAnswering(s, k) {
 			return true
 		}
 	}
@@ -434,7 +434,7 @@ func (t *Table) Withdraw(g *Grant) {
 		}
 		s, k := r.h.s, r.h.e.key
 		t.drop(r.h)
-		if asked := s.recalls[k]; asked != nil {
+		if asked := t.recallOf(s, k); asked != nil {
 			t.done(asked)
 		}
 	}
@@ -471,7 +471,7 @@ func (t *Table) Earn(c *Change, inodes []cfs.Ino, now time.Duration) bool {
 	}
 	for _, i := range inodes {
 		k := Key{Kind: Attr, Ino: i}
-		if e := t.keys[k]; e != nil && e.pending > 0 && e.changer != s.id && !s.toleratesPending(e) || t.Ranges.heldByOther(s.id, i) || s.isAnswering(k) {
+		if e := t.keys[k]; e != nil && e.pending > 0 && e.changer != s.id && !s.toleratesPending(e) || t.Ranges.heldByOther(s.id, i) || t.isAnswering(s, k) {
 			return false
 		}
 	}

@@ -31,8 +31,8 @@ func (s *session) toleratesPending(e *entry) bool { return s.lazyTimes && e.pend
 
 // isAnswering reports whether a session with lazy recalls may have an answer in flight. It would
 // end a new lease too.
-func (s *session) isAnswering(k Key) bool {
-	r := s.recalls[k]
+func (t *Table) isAnswering(s *session, k Key) bool {
+	r := t.recallOf(s, k)
 	return r != nil && r.isSent && (r.lazyAt != 0 || s.lazyTimes)
 }
 

@@ -441,7 +441,7 @@ func TestRandom(t *testing.T) {
 		}
 		w.tab.sweepAll(w.now)
 		shed += w.tab.Stats.Shed
-		if len(w.tab.keys)+len(w.tab.recalls)+len(w.tab.sessions)+len(w.tab.asked)+len(w.tab.groups)+len(w.tab.recalled)+w.tab.Records() > 0 {
+		if len(w.tab.keys)+len(w.tab.recallsByKey)+len(w.tab.recalls)+len(w.tab.sessions)+len(w.tab.asked)+len(w.tab.groups)+len(w.tab.recalled)+w.tab.Records() > 0 {
 			t.Fatalf("seed %d: %d keys, %d recalls are left", seed, len(w.tab.keys), len(w.tab.recalls))
 		}
 	}

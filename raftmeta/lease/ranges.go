@@ -60,7 +60,7 @@ func (r *Ranges) add(s *session, i cfs.Ino, p stride.Pattern) {
 func (r *Ranges) Grant(c *Change, i cfs.Ino, p stride.Pattern, now time.Duration) (end uint64) {
 	s, key := r.t.sessions[c.session], Key{Kind: Range, Ino: i}
 	// The answer to a recall would end the new lease too.
-	if s == nil || s.absent || s.recalls[key] != nil {
+	if s == nil || s.absent || r.t.recallOf(s, key) != nil {
 		return 0
 	}
 	free := r.unclaimed(s, i, p)

@@ -104,11 +104,24 @@ func remove[T comparable](list []T, x T) []T {
 	return list
 }
 
+type sessionKey struct {
+	s   *session
+	key Key
+}
+
+// recallOf returns the latest recall of a key from a session, or nil.
+func (t *Table) recallOf(s *session, k Key) *Recall {
+	if s.recalls == 0 {
+		return nil
+	}
+	return t.recallsByKey[sessionKey{s, k}]
+}
+
 // recall asks s for k on behalf of w, nil for nobody. Whoever waits for the same waits
 // for the same recall; but a report that is on its way, or who has an inode open, may be older than the question.
 func (t *Table) recall(s *session, k Key, w *Wait, now time.Duration) *Recall {
 	t.backlog.work++
-	r := s.recalls[k]
+	r := t.recallOf(s, k)
 	// An obsolete recall ends without an answer, so it must not get a new waiter.
 	switch {
 	case r == nil || !r.obsolete():
@@ -116,7 +129,7 @@ func (t *Table) recall(s *session, k Key, w *Wait, now time.Duration) *Recall {
 		r = nil
 	default:
 		t.endObsolete(r)
-		r = s.recalls[k]
+		r = t.recallOf(s, k)
 	}
 	if r == nil || (k.Kind == Report || k.Kind == Share || k.Kind == Sync) && r.isSent {
 		r = &Recall{ID: t.next(), Key: k, s: s, at: now, sooner: s.last}
@@ -126,7 +139,10 @@ func (t *Table) recall(s *session, k Key, w *Wait, now time.Duration) *Recall {
 			s.first, t.recalled[s.id] = r, s
 		}
 		s.last = r
-		s.recalls[k] = r
+		if t.recallOf(s, k) == nil {
+			s.recalls++
+		}
+		t.recallsByKey[sessionKey{s, k}] = r
 		t.recalls[r.ID] = r
 		r.seq = t.seq
 		if k.Kind == Share {
@@ -219,8 +235,9 @@ func (t *Table) done(r *Recall) {
 	if s.unswept == r {
 		s.unswept = r.later
 	}
-	if s.recalls[r.Key] == r {
-		delete(s.recalls, r.Key)
+	if t.recallOf(s, r.Key) == r {
+		delete(t.recallsByKey, sessionKey{s, r.Key})
+		s.recalls--
 	}
 	if r.sooner != nil {
 		r.sooner.later = r.later
@@ -249,7 +266,7 @@ func (t *Table) held(r *Recall) {
 		r.making++
 	}
 	t.release(r)
-	if len(r.s.recalls) > maxKept {
+	if r.s.recalls > maxKept {
 		r.s.untold, r.s.toldTo = true, 0
 		t.done(r)
 		return
@@ -262,7 +279,7 @@ func (t *Table) held(r *Recall) {
 // They are in the state, from the inode after the one that is returned on, and are given to TellHolds.
 func (t *Table) Untold(id cfs.SessionID) (after cfs.Ino, untold bool) {
 	s := t.sessions[id]
-	if s == nil || !s.untold || !s.adopted || len(s.recalls) > maxKept/2 {
+	if s == nil || !s.untold || !s.adopted || s.recalls > maxKept/2 {
 		return 0, false
 	}
 	return s.toldTo, true

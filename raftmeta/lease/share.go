@@ -114,7 +114,7 @@ func (o *opener) tellHolder(h *hold) {
 		return
 	}
 	crowded := len(o.e.writers()) > o.t.fanOut || !h.writes && len(o.e.holders) > o.t.fanOut
-	r := h.s.recalls[shareKey(o.ino, o.writes && h.writes)]
+	r := o.t.recallOf(h.s, shareKey(o.ino, o.writes && h.writes))
 	if crowded && r != nil && !r.obsolete() && h.unawareSeq <= r.seq && (r.Key.Flush || !h.s.expired(o.now)) {
 		o.t.await(o.w, r, o.now)
 		return

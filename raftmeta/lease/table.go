@@ -100,6 +100,10 @@ type Table struct {
 	backlog    backlog
 	free       []*entry
 
+	// recallsByKey has the latest recall of each session and key. With a map for each session, a key
+	// with 1,000 holders would make 1,000 maps grow in the same step.
+	recallsByKey map[sessionKey]*Recall
+
 	// broad are the sessions that count as having every inode open: the unattached, and those with too
 	// many. broadWriters are those of them that may write.
 	broad, broadWriters sessionSet
@@ -120,7 +124,7 @@ type session struct {
 	ranged   map[cfs.Ino]struct{} // the files in which it has range leases
 	leases   map[*entry]*hold
 	opens    map[*entry]*hold
-	recalls  map[Key]*Recall
+	recalls  int     // its keys in Table.recallsByKey
 	first    *Recall // all recalls, the oldest first
 	last     *Recall
 	waiting  int                // recalls that somebody waits for and that end with the leases
@@ -194,7 +198,7 @@ type hold struct {
 // NewTable makes an empty table.
 func NewTable(cfg Config) *Table {
 	t := &Table{cfg: cfg, sessions: map[cfs.SessionID]*session{}, unattached: map[cfs.SessionID]*session{}, recalled: map[cfs.SessionID]*session{},
-		groups: map[Key]*group{}, keys: map[Key]*entry{}, recalls: map[uint64]*Recall{}, fanOut: defaultFanOut}
+		groups: map[Key]*group{}, keys: map[Key]*entry{}, recalls: map[uint64]*Recall{}, recallsByKey: map[sessionKey]*Recall{}, fanOut: defaultFanOut}
 	t.backlog.budget = cfg.StepWork
 	t.Ranges = Ranges{t: t, holds: map[cfs.Ino][]rangeHold{}, claims: map[cfs.Ino][]claim{}}
 	return t
@@ -211,7 +215,7 @@ func (t *Table) AddSession(id cfs.SessionID, fresh bool) {
 	if t.sessions[id] != nil {
 		return
 	}
-	s := &session{id: id, epoch: t.next(), leases: map[*entry]*hold{}, opens: map[*entry]*hold{}, recalls: map[Key]*Recall{}}
+	s := &session{id: id, epoch: t.next(), leases: map[*entry]*hold{}, opens: map[*entry]*hold{}}
 	t.sessions[id], s.renewal.leaseTime = s, t.cfg.LeaseTime
 	s.written, s.shed.lastID = map[cfs.Ino]struct{}{}, shedIDBit|t.cfg.Term<<32
 	if !fresh {

@@ -170,7 +170,7 @@ func (s *script) call(w []string) {
 		id := uint64(0)
 		if !strings.Contains(w[2], ":") {
 			id = s.epochOf(w[1], w[2])
-		} else if r := s.tab.sessions[s.id(w[1])].recalls[s.keys(w[2:3])[0]]; r != nil {
+		} else if r := s.tab.recallOf(s.tab.sessions[s.id(w[1])], s.keys(w[2:3])[0]); r != nil {
 			id = r.ID
 		}
 		kind := map[string]Answer{"dropped": Dropped, "open": StaysOpen, "report": Reported, "writes": Writes, "closed": Closed}[w[3]]
