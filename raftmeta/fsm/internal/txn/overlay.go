@@ -9,9 +9,6 @@ import (
 const (
 	// searchUpTo is the number of rows that are searched one by one; more have an index.
 	searchUpTo = 16
-	// insertUpTo is the number of new keys that are inserted one by one rather than
-	// by sorting all.
-	insertUpTo = 16
 	// reset keeps memory up to these sizes, which only commands with many extents exceed.
 	keepRows  = 2048
 	keepBytes = 2 << 20
@@ -24,6 +21,7 @@ type overlay struct {
 	index  map[string]int // into rows, if there are more than searchUpTo
 	order  []int          // indexes into rows; order[:sorted] is in key order
 	sorted int
+	added  []int // scratch memory of inOrder
 	mem    []byte
 }
 
@@ -93,19 +91,19 @@ func (o *overlay) keep(b []byte) []byte {
 	return o.mem[at:len(o.mem):len(o.mem)]
 }
 
-// inOrder returns the indexes of all rows in key order.
+// inOrder returns the indexes of all rows in key order. A command may scan after each of thousands
+// of writes, so only the new rows are sorted, and then merged into the others from the back.
 func (o *overlay) inOrder() []int {
 	cmp := func(a, b int) int { return bytes.Compare(o.rows[a].key, o.rows[b].key) }
-	if len(o.order)-o.sorted > insertUpTo {
-		slices.SortFunc(o.order, cmp)
-		o.sorted = len(o.order)
+	o.added = append(o.added[:0], o.order[o.sorted:]...)
+	slices.SortFunc(o.added, cmp)
+	end := o.sorted
+	for i, row := range slices.Backward(o.added) {
+		at, _ := slices.BinarySearchFunc(o.order[:end], row, cmp)
+		copy(o.order[at+i+1:], o.order[at:end])
+		o.order[at+i], end = row, at
 	}
-	for ; o.sorted < len(o.order); o.sorted++ {
-		i := o.order[o.sorted]
-		at, _ := slices.BinarySearchFunc(o.order[:o.sorted], i, cmp)
-		copy(o.order[at+1:o.sorted+1], o.order[at:o.sorted])
-		o.order[at] = i
-	}
+	o.sorted = len(o.order)
 	return o.order
 }
 
