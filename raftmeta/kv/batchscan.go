@@ -25,6 +25,7 @@ type unwritten struct {
 	rows  []row   // the others, in key order
 
 	settles uint64 // recent.settles at that time
+	gaps    gaps   // at that time
 }
 
 // next returns the next row. The result is false at the end.
@@ -87,11 +88,13 @@ func (b *pebbleBatch) Scan(lo, hi []byte, fn func(k, v []byte) (bool, error)) er
 	depth := len(b.scans)
 	b.scans = append(b.scans, b.unwritten(lo, hi))
 	defer func() { b.scans = b.scans[:depth] }()
+	lo = b.scans[depth].gaps.skip(lo, hi)
 	it, err := b.spare.take(b.s.db, b.scans[depth].settles, lo, hi)
 	if err != nil {
 		return wrap("scan state", b.dir, err)
 	}
 	defer b.spare.replace(it, b.scans[depth].settles)
+	b.s.seekFirst(it, lo, hi, b.scans[depth].settles)
 	head, hasHead := b.scans[depth].next()
 	more := true
 	emit := func() (err error) {
@@ -134,7 +137,7 @@ func (b *pebbleBatch) unwritten(lo, hi []byte) unwritten {
 		}
 	}
 	b.s.mu.Lock()
-	u.settles = b.s.recent.settles
+	u.settles, u.gaps = b.s.recent.settles, b.s.gaps
 	for _, c := range b.s.recent.pending {
 		if !c.written && within(c) {
 			u.rows = append(u.rows, row{c.key, c.val})

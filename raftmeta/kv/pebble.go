@@ -87,8 +87,9 @@ type pebbleStore struct {
 
 	recent recent
 	names  names
-	own    []*cell         // memory for the next batch
-	mu     sync.Mutex      // guards what is pending, and latest
+	own    []*cell    // memory for the next batch
+	mu     sync.Mutex // guards what is pending, gaps and latest
+	gaps   gaps
 	latest *sharedSnapshot // nil if no view was made since the last write to Pebble
 }
 
@@ -205,10 +206,10 @@ func (s *pebbleStore) Close() error {
 	})))
 }
 
-// scan calls fn for the rows within the bounds of it.
+// scan calls fn for the rows of an iterator, from its position on.
 func (g *getter) scan(it *pebble.Iterator, fn func(k, v []byte) (bool, error)) error {
 	rows := 0
-	for ok := it.First(); ok; ok = next(it, rows) {
+	for ok := it.Valid(); ok; ok = next(it, rows) {
 		rows++
 		v, err := it.ValueAndErr()
 		if err != nil {

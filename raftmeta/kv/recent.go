@@ -182,6 +182,7 @@ func (s *pebbleStore) settle() error {
 	}
 	slices.SortFunc(r.pending, byKey)
 	s.dropLatest()
+	s.gaps = s.gaps.after(r.pending)
 	if err := s.write(r.pending); err != nil {
 		return wrap("commit state", s.dir, err)
 	}

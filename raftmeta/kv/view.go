@@ -32,7 +32,7 @@ func (s *pebbleStore) View() View {
 		s.latest.refs.Store(1) // the store's own
 	}
 	s.latest.refs.Add(1)
-	return &pebbleView{s: s.latest, err: err, getter: getter{dir: s.dir}}
+	return &pebbleView{s: s.latest, store: s, settles: s.recent.settles, gaps: s.gaps, err: err, getter: getter{dir: s.dir}}
 }
 
 // dropLatest makes later views take a new snapshot. The caller holds mu.
@@ -49,6 +49,11 @@ type pebbleView struct {
 	// spares are selected by the first byte of a range, so that each stays near its last position.
 	spares [7]spareIterator
 	getter
+
+	store *pebbleStore
+	// The store had these when the view was made.
+	settles uint64
+	gaps    gaps
 }
 
 func (v *pebbleView) Get(key []byte) ([]byte, bool, error) {
@@ -67,11 +72,13 @@ func (v *pebbleView) Scan(lo, hi []byte, fn func(k, v []byte) (bool, error)) err
 	if len(lo) > 0 {
 		spare = &v.spares[int(lo[0])%len(v.spares)]
 	}
+	lo = v.gaps.skip(lo, hi)
 	it, err := spare.take(v.s.Snapshot, 0, lo, hi)
 	if err != nil {
 		return wrap("scan state", v.dir, err)
 	}
 	defer spare.replace(it, 0)
+	v.store.seekFirst(it, lo, hi, v.settles)
 	return v.scan(it, fn)
 }
 
