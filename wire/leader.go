@@ -162,6 +162,9 @@ func (l *Leader) call(ctx context.Context, q leaderRequest) (unsure bool, err er
 			return unsure, err
 		}
 		unsure = unsure || kind != cfs.Denied
+		if q.op == OpCommand && errors.Is(err, errOvertaken) {
+			ctx = withLongerHold(ctx) // It is queued, and sending it again adds to the leader's load.
+		}
 		r.Elapsed = time.Since(start)
 		if err := l.prepareRetry(ctx, &r, q.op, addr, err); err != nil {
 			return unsure, err

@@ -37,13 +37,34 @@ func stallTimeout(ctx context.Context) time.Duration {
 	return d
 }
 
+// maxHoldDoublings bounds the effect of withLongerHold.
+const maxHoldDoublings = 3
+
+type holdKey struct{}
+
+// withLongerHold returns a context under which a call waits twice as long as under ctx while the
+// server answers later ones. A server that answers nothing is given up as early as before.
+func withLongerHold(ctx context.Context) context.Context {
+	if n := holdDoublings(ctx); n < maxHoldDoublings {
+		return context.WithValue(ctx, holdKey{}, n+1)
+	}
+	return ctx
+}
+
+func holdDoublings(ctx context.Context) int {
+	n, _ := ctx.Value(holdKey{}).(int)
+	return n
+}
+
 // stallWatch applies a stall timeout to one call at a time. A call that ends before the first check
 // costs neither an allocation nor a system call.
 type stallWatch struct {
-	ticker *time.Ticker
-	checks <-chan time.Time // nil if the call has no stall timeout
-	idle   int              // consecutive checks without progress
-	last   traffic
+	ticker  *time.Ticker
+	checks  <-chan time.Time // nil if the call has no stall timeout
+	idle    int              // consecutive checks without progress
+	silent  int              // those of them in which the whole connection made none
+	maxIdle int
+	last    traffic
 	// horizon is the connection's newest request at the first check after this one was queued.
 	horizon uint64
 }
@@ -58,7 +79,7 @@ func (w *stallWatch) start(ctx context.Context) {
 	default:
 		w.ticker.Reset(interval)
 	}
-	w.checks = w.ticker.C
+	w.checks, w.maxIdle = w.ticker.C, stallChecks<<holdDoublings(ctx)
 }
 
 func (w *stallWatch) stop() {
@@ -80,11 +101,15 @@ func (w *stallWatch) check(c *Conn, queued bool) error {
 	overtaken := queued && answered > w.horizon
 	// The kernel of a hung server still acknowledges new requests, so only a backlog counts.
 	moved := now.received != before.received || now.answered != before.answered || before.backlog && now.acked != before.acked
-	if w.last, w.idle = now, w.idle+1; moved && !overtaken && before.valid {
-		w.idle = 0
+	w.last, w.idle, w.silent = now, w.idle+1, w.silent+1
+	if moved && before.valid {
+		w.silent = 0
+		if !overtaken {
+			w.idle = 0
+		}
 	}
 	switch {
-	case w.idle < stallChecks:
+	case w.idle < w.maxIdle && w.silent < stallChecks:
 		return nil
 	case overtaken:
 		return errOvertaken
