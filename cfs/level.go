@@ -61,9 +61,11 @@ const (
 	// LevelSharedPolicies adds the versions with which quotas and grants replicate, and revocations
 	// that outlast tokens.
 	LevelSharedPolicies
+	// LevelContainment gives each command one small budget for deleting rows.
+	LevelContainment
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelSharedPolicies
+	MaxLevel = LevelContainment
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.

@@ -208,6 +208,9 @@ const (
 	// WriteAwaited, in the Flags of OpWrite, marks data whose write has not returned yet. It is not
 	// older than any other client's change, so an absence cannot supersede it.
 	WriteAwaited uint32 = 2
+	// WriteDivisible, in the Flags of OpWrite, marks a write that its client divides if it is TooBig.
+	// From LevelContainment on, it may replace only as many extents as a command may delete.
+	WriteDivisible uint32 = 4
 	// MaxRangedFiles bounds the files on which a session holds range leases.
 	MaxRangedFiles = 256
 )

@@ -332,7 +332,7 @@ func (f *File) room(ctx context.Context, n uint64) error {
 
 // allocate splits a range that has too many extents for one command.
 func (f *File) allocate(ctx context.Context, kinds []cfs.ExtentKind, keep bool, off, n uint64) error {
-	op := cfs.Op{Kind: cfs.OpWrite, Ino: f.n.ino, Mask: cfs.SetCtime, KeepSize: keep, CheckQuota: f.c.hasQuotas()}
+	op := cfs.Op{Kind: cfs.OpWrite, Ino: f.n.ino, Flags: cfs.WriteDivisible, Mask: cfs.SetCtime, KeepSize: keep, CheckQuota: f.c.hasQuotas()}
 	for _, k := range kinds {
 		op.Extents = append(op.Extents, cfs.Extent{Off: off, Len: n, Kind: k})
 	}

@@ -68,7 +68,7 @@
 //
 // # Deletion
 //
-// Every command does a bounded amount of work (reap.go). The remaining rows of deleted files and
+// Every command does a bounded amount of work (budget.go). The remaining rows of deleted files and
 // ended sessions are queued for OpReap. Truncating a file with many extents sets a cut: the rows at
 // and above it are dead, and later writes there go to a second map. OpReap deletes the dead rows
 // and moves the new ones to the first map. Reads return the same data throughout.

@@ -117,6 +117,9 @@ func (t *tx) write(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if op.Attr.Size > cfs.MaxFileSize {
 		return cfs.TooLarge
 	}
+	if op.Flags&cfs.WriteDivisible != 0 {
+		t.replaced = max(t.replaced, MaxReplaced-t.reapableOf(MaxReplaced))
+	}
 	t.outbox.publishEdit(n, repl.NoCut, op.Extents)
 	if k := t.putExtents(n, op.Extents); k != cfs.KindOK {
 		return k
@@ -279,10 +282,19 @@ func covered(x *cfs.Extent, rows []cfs.Extent) bool {
 // truncate removes what lies at and above size. Few rows go one by one; many are left to
 // OpReap.
 func (t *tx) truncate(n *schema.Inode, size uint64) cfs.Kind {
-	tail, more := t.fileRows(n, size, ^uint64(0), min(cfs.MaxCommandExtents, MaxReplaced-t.replaced))
+	limit := min(cfs.MaxCommandExtents, MaxReplaced-t.replaced)
+	// A cut would make later truncations Busy, which the write-back of a small file must never be.
+	budgeted := size == 0 && t.features().contained
+	if budgeted {
+		limit = t.reapableOf(limit)
+	}
+	tail, more := t.fileRows(n, size, ^uint64(0), limit)
 	switch {
 	case !more:
 		t.replaced += len(tail)
+		if budgeted {
+			t.reaped += len(tail)
+		}
 		for i := range tail {
 			t.trimRow(n, &tail[i], size, ^uint64(0))
 		}

@@ -209,7 +209,7 @@ func (lt *lockTable) releaseAll(what byte, id uint64) {
 	if lt.Counter(schema.Locks) == 0 {
 		return
 	}
-	if !lt.removeUpTo(what, id, locksAtOnce) {
+	if !lt.removeUpTo(what, id, lt.reapableOf(locksAtOnce)) {
 		lt.Put(schema.LockQueueKey(what, id), []byte{schema.RecordVersion})
 	}
 }

@@ -35,6 +35,8 @@ const (
 type Machine struct {
 	DropReplies    bool // a fault, for tests of the tests: retries are carried out again
 	SkipLateChecks bool // another one: a replay may replace newer changes
+	// OnProgress, if set, is called during Apply each time that Rows has grown by the given number.
+	OnProgress func(rows int)
 
 	t tx // of the last command, for its memory
 }
@@ -77,7 +79,7 @@ func SetApplied(kv KV, index uint64) error {
 // the replica must stop.
 func (m *Machine) Apply(kv KV, index uint64, stampNS int64, cmd *cfs.Command) (*cfs.Reply, error) {
 	t := m.t.begin(kv, index)
-	t.sess, t.cred = cmd.Session, cmd.Cred
+	t.sess, t.cred, t.OnProgress = cmd.Session, cmd.Cred, m.OnProgress
 	t.Now = max(stampNS, int64(t.Counter(schema.Stamp)))
 	t.stamp = t.Now
 	base := func() {
@@ -115,6 +117,10 @@ func (m *Machine) Apply(kv KV, index uint64, stampNS int64, cmd *cfs.Command) (*
 	base()
 	return t.finish(kv, reply)
 }
+
+// Rows returns how often the commands so far have read or written a row. It measures their work
+// independently of the machine's speed.
+func (m *Machine) Rows() int { return m.t.Rows() }
 
 // ChangedMap reports whether the last command raised the version of the map.
 func (m *Machine) ChangedMap() bool { return m.t.MapChanges() > 0 }

@@ -12,17 +12,12 @@ import (
 // What a command deletes is bounded; OpReap does the rest. There are three queues: of the
 // rows of inodes (Q), of locks (l) and of what else sessions leave (q).
 const (
-	// maxReaped bounds the rows that a command deletes of what nobody can see any more.
-	maxReaped = cfs.MaxCommandExtents
 	// xattrLookahead is how many following inodes the search for a removed inode's extended attributes
 	// covers. rm removes files in inode order.
 	xattrLookahead = 256
 	// reapLooks bounds the places of a queue that one OpReap looks at.
 	reapLooks = 64
 )
-
-// reapable returns how many more rows the command may delete.
-func (t *command) reapable() int { return max(0, maxReaped-t.reaped) }
 
 // destroy removes an inode and all that belongs to it; many rows are left to OpReap.
 func (t *tx) destroy(n *schema.Inode) {
@@ -42,7 +37,7 @@ func (t *tx) destroy(n *schema.Inode) {
 	t.del(schema.TargetKey(n.Ino))
 	t.AddCounter(schema.Inodes, ^uint64(0))
 	t.locks.releaseAll(schema.LocksOfInode, uint64(n.Ino))
-	if t.hasXattrs(n.Ino, n.Ino+xattrLookahead) && !t.dropXattrs(n.Ino, reapAtOnce) {
+	if t.hasXattrs(n.Ino, n.Ino+xattrLookahead) && !t.dropXattrs(n.Ino, t.reapableOf(reapAtOnce)) {
 		t.queueMap(n.Ino, schema.XattrMap)
 	}
 	if n.Cut == 0 && t.dropSoleRow(n) {
@@ -94,7 +89,7 @@ func (t *tx) queueMap(i cfs.Ino, m uint32) {
 
 // dropMap deletes the extent rows of a map that no inode uses any more.
 func (t *tx) dropMap(i cfs.Ino, m uint32) {
-	if !t.dropRows(i, m, reapAtOnce) {
+	if !t.dropRows(i, m, t.reapableOf(reapAtOnce)) {
 		t.queueMap(i, m)
 	}
 }

@@ -39,7 +39,7 @@ func (t *tx) relabelNext() {
 	if id == 0 {
 		return
 	}
-	for budget := relabelBatch; budget > 0 && t.Err() == nil; budget-- {
+	for budget := t.batch(relabelBatch); budget > 0 && t.Err() == nil; budget-- {
 		queue, _ := t.FirstKeys([]byte{schema.PrefixWalk}, []byte{schema.PrefixWalk + 1}, 1)
 		if len(queue) == 0 {
 			t.finishRelabelling(id)

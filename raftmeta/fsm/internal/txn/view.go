@@ -23,6 +23,24 @@ type View struct {
 	over overlay
 	key  []byte // a copy of the key passed to kv, so that the caller's stays on the stack
 	err  error
+
+	// OnProgress, if set, is called each time that Rows has grown by the given number.
+	OnProgress func(rows int)
+	rows       int
+}
+
+// progressRows is the number of rows between two calls of View.OnProgress.
+const progressRows = 64
+
+// Rows returns the number of reads and writes of rows so far. It is a measure of work that differs
+// between builds, so no result may depend on it.
+func (v *View) Rows() int { return v.rows }
+
+func (v *View) countRow() {
+	v.rows++
+	if v.rows%progressRows == 0 && v.OnProgress != nil {
+		v.OnProgress(progressRows)
+	}
 }
 
 // NewView returns a View of r.
@@ -58,6 +76,7 @@ func (v *View) Get(key []byte) ([]byte, bool) {
 	if v.err != nil {
 		return nil, false
 	}
+	v.countRow()
 	if val, ok := v.over.get(key); ok {
 		return val, val != nil
 	}
@@ -76,12 +95,14 @@ func (v *View) Scan(lo, hi []byte, fn func(k, val []byte) bool) {
 	if v.err != nil {
 		return
 	}
+	v.countRow()
 	written := v.over.between(lo, hi)
 	stopped := false
 	emitBelow := func(k []byte) bool { // a nil k has no bound
 		for len(written) > 0 && (k == nil || bytes.Compare(v.over.rows[written[0]].key, k) < 0) {
 			m := &v.over.rows[written[0]]
 			written = written[1:]
+			v.countRow()
 			if m.val != nil && !fn(m.key, m.val) {
 				return false
 			}
@@ -89,6 +110,7 @@ func (v *View) Scan(lo, hi []byte, fn func(k, val []byte) bool) {
 		return true
 	}
 	err := v.kv.Scan(lo, hi, func(k, val []byte) (bool, error) {
+		v.countRow()
 		if !emitBelow(k) {
 			stopped = true
 			return false, nil

@@ -41,11 +41,14 @@ func (w *Writer) Rollback() {
 // Put copies a row of a table that snapshots do not preserve. A nil value deletes the row.
 func (w *Writer) Put(key, val []byte) {
 	invariants.Check(!schema.Preserved(key[0]), "a row of table %c bypasses snapshots", key[0])
-	w.view.over.put(key, val)
+	w.PutPreserved(key, val)
 }
 
 // PutPreserved is like Put for any table. The caller must have saved the before-image.
-func (w *Writer) PutPreserved(key, val []byte) { w.view.over.put(key, val) }
+func (w *Writer) PutPreserved(key, val []byte) {
+	w.view.countRow()
+	w.view.over.put(key, val)
+}
 
 // Delete is Put with a nil value.
 func (w *Writer) Delete(key []byte) { w.Put(key, nil) }
@@ -101,6 +104,7 @@ func (w *Writer) Commit(kv KV) error {
 		return w.view.err
 	}
 	return w.view.over.each(func(k, v []byte) error {
+		w.view.countRow()
 		if v == nil {
 			return kv.Delete(k)
 		}
