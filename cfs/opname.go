@@ -8,7 +8,7 @@ var queryNames = [queryKindEnd]string{
 	QueryConsumers: "consumers", QuerySessions: "sessions", QueryTokens: "tokens", QueryEnrolled: "enrolled",
 	QueryVolumes: "volumes", QuerySnapshots: "snapshots", QuerySchedules: "schedules", QueryBackups: "backups", QueryScan: "scan",
 	QueryRelocations: "relocations", QueryInodes: "inodes", QueryLookupFold: "lookupfold",
-	QueryLeaseRange: "leaserange", QueryRevoked: "revoked", QueryGrants: "grants", QueryOwnerQuotas: "ownerquotas",
+	QueryRetain: "retain", QueryLeaseRange: "leaserange", QueryRevoked: "revoked", QueryGrants: "grants", QueryOwnerQuotas: "ownerquotas",
 	QueryGroupRows: "grouprows",
 }
 

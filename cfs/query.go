@@ -105,6 +105,9 @@ const (
 	// QueryGroupRows lists the extent rows whose stripes are in {PGs}: Rows. It includes the rows of
 	// snapshots, and those that await deletion. The position is that of QueryRelocations.
 	QueryGroupRows
+	// QueryRetain leases the content of open files again {Session, Epoch, Inos}: Ahead has the
+	// attributes of those that it has leased. It may precede the first heartbeat of the epoch.
+	QueryRetain
 	queryKindEnd
 )
 

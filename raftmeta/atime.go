@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/admission"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 )
 
@@ -36,6 +37,7 @@ func (f *atimeFilter) claim(ctx context.Context, log control.Log, ops []cfs.Op) 
 			due, err = dueAtimes(log, due)
 			return due, release, err
 		}
+		admission.Pause(ctx)
 		select {
 		case <-busy:
 			ops = due

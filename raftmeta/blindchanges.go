@@ -50,6 +50,7 @@ func (ch *change) openReplaced(ctx context.Context) error {
 				break
 			}
 			left = left[1:]
+			l.mu.yield()
 		}
 		l.mu.Unlock()
 		if err := l.wait(ctx, id, w, answered); err != nil {

@@ -10,6 +10,8 @@ import (
 )
 
 const (
+	// maxTrimsPerRound bounds the commands in one round of the control loop.
+	maxTrimsPerRound = 16
 	// checkpointEvery is the interval between checkpoints, unless the feed has a backlog to drop.
 	checkpointEvery = 2 * time.Second
 	// feedRowBytes is the capacity for which the delete feed may have one row. A server can then
@@ -33,7 +35,7 @@ func (c *checkpointer) run(ctx context.Context) error {
 	if time.Since(c.last) < checkpointEvery || log.Map().Level < cfs.LevelCheckpoints {
 		return nil
 	}
-	for range maxReapsPerRound {
+	for range maxTrimsPerRound {
 		var stored fsm.Checkpoint
 		var newest uint64
 		err := log.View(func(r fsm.Reader) (err error) {

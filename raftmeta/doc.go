@@ -4,23 +4,27 @@
 //
 // # Shape
 //
-// One goroutine, the loop (loop.go), owns the Raft state, the log and all
-// writing to the state store. It takes whatever has gathered in its inputs
-// (messages, proposals, reads, ticks), hands it to Raft at once, and then deals
-// with what Raft makes ready (ready.go): one write and one fdatasync for all
-// new entries, messages to the other voters before that sync on the leader and
-// after it on a follower, and one batch of the state store for all entries that
-// are committed (apply.go). During the sync, a second goroutine applies the next entries to a batch
-// that stays invisible until they are committed (stage.go). So commits batch by themselves under load and wait for nobody
-// without. The state store has no log of its own: the Raft log is replayed over
+// One goroutine, the loop (loop.go), owns the Raft state and the log. It takes all waiting inputs
+// (messages, proposals, reads, ticks), hands them to Raft, and handles what Raft makes ready
+// (ready.go): one write and one fdatasync for all new entries, and messages to the other voters,
+// before that sync on the leader and after it on a follower. Commits therefore batch by themselves.
+//
+// Committed entries wait in a backlog (backlog.go). The apply thread (applythread.go) executes them
+// in runs of bounded work, each with one batch of the state store (apply.go), while the loop goes on
+// sending heartbeats. During a sync, it executes entries whose batch stays invisible until they are
+// committed.
+//
+// The state store has no log of its own: the Raft log is replayed over
 // the applied index that the store holds, and is truncated (compact.go) only
 // below an applied index that has been flushed.
 //
 //	entry.go     an entry's bytes
-//	propose.go   commands: admission, waiting, answering
+//	propose.go   commands: checks, waiting, answering; admit.go queues them first
+//	reaper.go    deletions and migrations in the background
 //	read.go      queries: a view of the store, of a node that leads for certain: by a round of ReadIndex, or since the last one (leaderlease.go)
 //	leases.go    commands wait for other sessions' leases (package lease), behind.go says of what
 //	grant.go     queries get leases, and ask those who own what they see
+//	retain.go    leases for the pages that a client has kept from an earlier epoch
 //	recall.go    recalls on their way to sessions, and their answers
 //	sync.go      making every session commit, for snapshots and backups
 //	peer.go      messages to and from the other voters
@@ -60,6 +64,7 @@
 //	diskmon     the metadata disk's free space, reserve and latency
 //	nameindex   case-insensitive lookups
 //	deletefeed  each server's part of the delete feed
+//	admission   the order in which commands enter the log
 //	scanbudget  the pace of background scans
 //
 // To add a background job, create its service in leaderState.createServices, and list its periodic
@@ -68,8 +73,8 @@
 //
 // # Who waits for whom
 //
-// The loop never waits for a goroutine, except for the stager and for a state store that is being
-// replaced by a snapshot (queries that run finish first). It writes messages to
+// The loop waits for the apply thread for at most applyPatience, unless the membership changes, a
+// snapshot replaces the state (running queries finish first), or the thread hangs. It writes messages to
 // the other voters' sockets itself, as one-way frames, which never wait for the
 // peer; a connection's reader puts those that come into the loop's inbox, and
 // drops what has no room there. Handlers wait for the

@@ -22,14 +22,13 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// maxReapsPerRound bounds the deletion commands in one round of the control loop.
-const maxReapsPerRound = 16
-
 // leaderHost is what leaderState needs of its node.
 type leaderHost interface {
 	control.Log
 	// NotLeader returns the error that sends a request to the current leader.
 	NotLeader(op string) error
+	// awaitRound is Node.awaitRound.
+	awaitRound(ctx context.Context, op string, unordered bool) error
 	// diskPressure reports whether this node's metadata disk is nearly full, and whether a commit
 	// needs a voter whose disk is full.
 	diskPressure() (low, full bool)
@@ -66,6 +65,7 @@ type leaderState struct {
 	atimes   atimeFilter
 	replays  replayKeeper
 	losses   lossLog
+	reaper   *reaper
 
 	lockLeases lockLeases
 
@@ -93,6 +93,7 @@ func (l *loop) startLeading() error {
 		return err
 	}
 	ls.createServices(ctx, n.raftLog, membership{n}, term)
+	ls.reaper = &reaper{ls: ls, commit: n.commitAdmitted, wake: make(chan struct{}, 1)}
 	n.leading.Store(ls)
 	if n.cfg.Observer != nil {
 		n.cfg.Observer.Elected(term)
@@ -102,6 +103,7 @@ func (l *loop) startLeading() error {
 	n.background.Go(func() { ls.loop.Run(ls.tasks()...) })
 	n.background.Go(func() { ls.volumes.Run(ctx) })
 	n.background.Go(func() { ls.meter.run(ctx) })
+	n.background.Go(func() { ls.reaper.run(ctx) })
 	n.background.Go(func() { ls.feed.Run(ctx) })
 	return nil
 }
@@ -123,7 +125,7 @@ func (ls *leaderState) tasks() []control.Task {
 		ls.topology.MarkOut,
 		ls.topology.Place,
 		ls.topology.PromoteLearners,
-		ls.reap,
+		ls.reaper.survey,
 		(&checkpointer{ls: ls}).run,
 		ls.measureLeases,
 	}
@@ -170,28 +172,14 @@ func (ls *leaderState) discountStall(stall time.Duration) {
 	ls.topology.DiscountStall(stall)
 }
 
-// reap is the task that processes queued deletions. When none is left, it adjusts the inline limit.
-func (ls *leaderState) reap(ctx context.Context) error {
-	for range maxReapsPerRound {
-		u, err := control.Read(ls.host, fsm.ReadUsage)
-		if err != nil {
-			return err
-		}
-		low, _ := ls.host.diskPressure()
-		ls.inlineFull.Store(u.InlineFull || low)
-		if !u.Reapable {
-			return ls.adjustInlineLimit(ctx, u.InlineBytes)
-		}
-		if err := control.Commit(ctx, ls.host, cfs.Op{Kind: cfs.OpReap}); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // confirm is like control.Log.Confirm, but fails if this node now leads in a later term.
 func (ls *leaderState) confirm(ctx context.Context, op string) error {
-	if err := ls.host.Confirm(ctx, op); err != nil {
+	return ls.awaitRound(ctx, op, false)
+}
+
+// awaitRound is like Node.awaitRound, with the same difference.
+func (ls *leaderState) awaitRound(ctx context.Context, op string, unordered bool) error {
+	if err := ls.host.awaitRound(ctx, op, unordered); err != nil {
 		return err
 	}
 	select {

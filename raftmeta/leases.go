@@ -13,6 +13,7 @@ import (
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/planted"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/admission"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/raftmeta/lease"
@@ -99,6 +100,7 @@ func (l *leases) settle(ctx context.Context) error {
 		return nil
 	}
 	defer optrace.From(ctx).Since(optrace.Recall, time.Now())
+	admission.Pause(ctx)
 	l.settling.Add(1)
 	defer l.settling.Add(-1)
 	timer := time.NewTimer(l.n.cfg.LeaseTime - l.now())
@@ -172,6 +174,7 @@ func (l *leases) tickLocked() {
 func (l *leases) sleep(ctx context.Context, wake <-chan struct{}, timer <-chan time.Time) error {
 	l.mu.Unlock()
 	defer l.mu.Lock()
+	admission.Pause(ctx)
 	select {
 	case <-wake:
 	case <-timer:
@@ -234,6 +237,7 @@ func (l *leases) recallOwners(ctx context.Context, id cfs.SessionID, w *lease.Wa
 
 // pause is what an owner is given that has answered without surrendering.
 func (l *leases) pause(ctx context.Context) error {
+	admission.Pause(ctx)
 	timer := time.NewTimer(askAgain)
 	defer timer.Stop()
 	select {

@@ -25,7 +25,7 @@ type loop struct {
 	raft    *raft.RawNode
 	storage *storage
 	wal     *wal.Log
-	machine fsm.Machine
+	machine fsm.Machine // belongs to the apply thread while that is busy
 	// mapEdits are the rows that have changed since the node's map was published.
 	mapEdits fsm.MapEdits
 
@@ -60,7 +60,11 @@ type loop struct {
 	// streams ends the snapshots that are being sent.
 	streams    context.Context
 	endStreams context.CancelFunc
-	stager     stager
+
+	thread  applyThread
+	backlog backlog
+	// syncTime is how long the current step has waited for the log's disk.
+	syncTime time.Duration
 }
 
 // looked is how far the log had grown at the last compaction.
@@ -81,6 +85,7 @@ func newLoop(n *Node, log *wal.Log) *loop {
 		told:      map[cfs.NodeID]told{},
 		machine:   fsm.Machine{DropReplies: planted.Is(planted.DroppedReply), SkipLateChecks: planted.Is(planted.ReplayUnchecked)},
 	}
+	l.machine.OnProgress = l.noteProgress
 	l.flushedAt = time.Now()
 	l.streams, l.endStreams = renew(nil)
 	return l
@@ -140,9 +145,10 @@ func (l *loop) do(fn func() error) bool {
 }
 
 func (l *loop) run() {
-	stopStager := l.startStager()
+	l.thread.start()
 	err := l.serve()
-	stopStager()
+	l.discardRun()
+	l.thread.stop()
 	switch {
 	case errors.Is(err, ErrRemoved):
 		l.n.failure.Store(&err)
@@ -173,18 +179,16 @@ func (l *loop) serve() (err error) {
 		}
 	}()
 	ticks := time.Tick(l.n.cfg.TickInterval)
+	tick := l.tick
 	for {
+		var work func() error
 		select {
 		case <-l.n.stop:
 			return nil
 		case <-ticks:
-			if l.n.TakesPart() {
-				l.raft.Tick()
-			}
-			l.watchFollowers()
-			if err := l.releaseLog(); err != nil {
-				return err
-			}
+			work = tick
+		case <-l.thread.done:
+			l.thread.busy = false
 		case m := <-l.messages:
 			l.step(m)
 		case p := <-l.proposals:
@@ -195,8 +199,12 @@ func (l *loop) serve() (err error) {
 			l.flush(p, true)
 		case err := <-l.n.noRoom:
 			return err
-		case fn := <-l.control:
-			if err := fn(); err != nil {
+		case work = <-l.control:
+		}
+		start := time.Now()
+		l.syncTime = 0
+		if work != nil {
+			if err := work(); err != nil {
 				return err
 			}
 		}
@@ -206,7 +214,23 @@ func (l *loop) serve() (err error) {
 		if err := l.settle(); err != nil {
 			return err
 		}
+		l.n.metrics.steps.noteLoop(time.Since(start) - l.syncTime)
 	}
+}
+
+// tick advances Raft's clock.
+func (l *loop) tick() error {
+	if l.thread.hung(time.Now()) {
+		// A voter that answers heartbeats and applies nothing would do more harm than a dead one. If
+		// the loop stops too, the others elect a new leader.
+		l.n.log.Warn("applying the log has stalled; this voter pauses until it continues", "index", l.applied+1)
+		l.thread.wait()
+	}
+	if l.n.TakesPart() && !l.lagging() {
+		l.raft.Tick()
+	}
+	l.watchFollowers()
+	return l.releaseLog()
 }
 
 // drain takes what else is there already, each input at most its bound.
@@ -234,10 +258,18 @@ func (l *loop) drain() error {
 func (l *loop) settle() error {
 	l.propose()
 	l.startRound()
+	// A pending Ready may change the term or the leader, so it continues the backlog itself.
+	if !l.raft.HasReady() {
+		if err := l.apply(nil); err != nil {
+			return err
+		}
+		l.resumeAppends()
+	}
 	for l.raft.HasReady() {
 		if err := l.ready(); err != nil {
 			return err
 		}
+		l.resumeAppends()
 		l.startRound()
 	}
 	l.unclaimed()
@@ -248,6 +280,9 @@ func (l *loop) settle() error {
 // as any message may be.
 func (l *loop) step(m *pb.Message) {
 	if !l.n.TakesPart() || l.n.disk.State() == diskmon.Exhausted && needsRoom(m) || !l.keepsPromise(m) || l.yieldsToLastVoter(m) {
+		return
+	}
+	if l.withhold(m) {
 		return
 	}
 	if err := l.raft.Step(m); err != nil {
@@ -263,7 +298,6 @@ func (l *loop) softState(s *raft.SoftState) {
 	if mine == l.mine {
 		return
 	}
-	l.discardStaged()
 	l.mine, l.caughtUp = mine, false
 	l.n.hold.unsure()
 	l.n.hold.offered = false

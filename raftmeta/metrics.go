@@ -26,7 +26,8 @@ var stageNames = [...]string{optrace.Queue, optrace.Replicate, optrace.Sync, opt
 
 // Metrics are the claudefs_raft_* series. One Metrics serves one Node.
 type Metrics struct {
-	node atomic.Pointer[Node]
+	node  atomic.Pointer[Node]
+	steps stepMetrics
 
 	proposals     *prometheus.CounterVec // by outcome: ok, refused, failed, overloaded
 	reads         prometheus.Counter
@@ -112,12 +113,22 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		m.stages[name] = m.stageSeconds.WithLabelValues(name)
 	}
 	if reg != nil {
+		reg.MustRegister(m.steps.collectors()...)
+		reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "claudefs_raft_commands_waiting", Help: "Commands that wait for admission to the log."}, m.waitingCommands))
 		reg.MustRegister(m.proposals, m.reads, m.readRounds, m.commitSeconds, m.stageSeconds, m.syncs, m.dropped,
 			m.snapshots, m.compactions, m.term, m.isLeader, m.applied, m.slowSyncs, m.diskFree, m.diskFull,
 			m.leaseRecords, m.leaseStep, m.leasesShed,
 			m.journal, m.volumes, tenants.NewMetrics(m.leaderTenants), m.leases, m.leaseLimit, m.retainedBytes, m.sessions, m.recalls, m.lapses, m.refused, m.recallWait, m.nameIndexBuilds)
 	}
 	return m
+}
+
+func (m *Metrics) waitingCommands() float64 {
+	if n := m.node.Load(); n != nil {
+		return float64(n.commands.Waiting())
+	}
+	return 0
 }
 
 func (m *Metrics) onSync(d time.Duration, slow bool) {

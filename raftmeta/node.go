@@ -13,6 +13,7 @@ import (
 	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/internal/notify"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/admission"
 	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/internal/backups"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
@@ -55,6 +56,7 @@ type Node struct {
 		last                      uint64        // of the log at the start
 	}
 	catchUp  catchUp
+	commands *admission.Queue
 	tokens   atomic.Uint64
 	waiting  atomic.Int64 // proposals in flight
 	mapNow   atomic.Pointer[mapState]

@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/admission"
 	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
@@ -27,6 +28,10 @@ type proposal struct {
 	of       *optrace.Op  // nil for the leader's own
 	change   *change      // nil if it recalls no lease
 	done     chan outcome // room for one
+
+	committed time.Time
+	ticket    *admission.Ticket // nil if it bypasses the queue
+	used      admission.Usage
 }
 
 type outcome struct {
@@ -53,6 +58,7 @@ func (p *proposal) fail(n *Node, err error) {
 // finish ends the proposal's change, and then delivers its outcome. It does not wait for the lease
 // table, because heartbeats and queries wait for the Raft loop. Changes still end in log order.
 func (p *proposal) finish(n *Node, o outcome, index uint64) {
+	p.ticket.Applied(p.used)
 	switch ch := p.change; {
 	case ch == nil:
 	case ch.l.deferred.tryLock():
@@ -230,6 +236,11 @@ func recallsLeases(op cfs.Op) bool { return !op.Kind.Recalls(cfs.RecallsNothing)
 // propose hands p, whose command's encoding is body, to the loop, which ends its change.
 func (n *Node) propose(ctx context.Context, p *proposal, body []byte) (*cfs.Reply, error) {
 	p.token, p.done, p.of = n.tokens.Add(1), make(chan outcome, 1), optrace.From(ctx)
+	p.ticket = admission.FromContext(ctx)
+	if err := p.ticket.Propose(ctx); err != nil {
+		p.endChange()
+		return nil, err
+	}
 	if n.waiting.Add(1) > int64(n.cfg.MaxProposals) {
 		p.drop(n)
 		n.metrics.proposals.WithLabelValues("overloaded").Inc()
@@ -260,6 +271,11 @@ func (n *Node) propose(ctx context.Context, p *proposal, body []byte) (*cfs.Repl
 // drop takes back a proposal that the loop has not got.
 func (p *proposal) drop(n *Node) {
 	n.waiting.Add(-1)
+	p.ticket.Applied(admission.Usage{})
+	p.endChange()
+}
+
+func (p *proposal) endChange() {
 	if p.change != nil {
 		p.change.end(nil, 0)
 	}
@@ -268,6 +284,12 @@ func (p *proposal) drop(n *Node) {
 // own proposes operations of the leader itself. They have what an administrator has said in them: what the others could not
 // decode would end them, so it is not proposed.
 func (n *Node) own(ctx context.Context, ops ...cfs.Op) (*cfs.Reply, error) {
+	return n.ownWith(ctx, nil, ops...)
+}
+
+// ownWith is own with a ticket. It replaces that of ctx, which may be a client's command's.
+func (n *Node) ownWith(ctx context.Context, ticket *admission.Ticket, ops ...cfs.Op) (*cfs.Reply, error) {
+	ctx = admission.NewContext(ctx, ticket)
 	m := wire.CommandToPB(&cfs.Command{Ops: ops})
 	c, err := wire.CommandFromPB(m)
 	if err != nil {

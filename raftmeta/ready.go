@@ -50,15 +50,17 @@ func (l *loop) ready() error {
 // the sync.
 func (l *loop) readyLeader(rd *raft.Ready) error {
 	l.send(rd.Messages)
+	committed := rd.CommittedEntries
 	if !commitsUnsaved(rd) {
-		if err := l.apply(rd.CommittedEntries); err != nil {
+		if err := l.apply(committed); err != nil {
 			return err
 		}
+		committed = nil
 	}
 	if err := l.save(rd, rd.Entries); err != nil {
 		return err
 	}
-	return l.apply(rd.CommittedEntries)
+	return l.apply(committed)
 }
 
 // readyFollower syncs before it sends or applies anything, and stages committed entries meanwhile.
@@ -112,6 +114,7 @@ func (l *loop) save(rd *raft.Ready, next []*pb.Entry) error {
 		if err := l.wal.Append(nil, nil, nil, true); err != nil {
 			return err
 		}
+		l.syncTime += time.Since(began)
 		for _, p := range l.unsynced {
 			p.of.Since(optrace.Sync, began)
 		}

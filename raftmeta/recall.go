@@ -42,6 +42,7 @@ func (n *Node) serveWatch(ctx context.Context, r *wire.Request) (wire.Response, 
 	if err != nil {
 		return wire.Response{}, err
 	}
+	n.expediteRecalled(cfs.SessionID(m.Session), r.Peer, reply.Recalls)
 	for _, recall := range reply.Recalls {
 		if lease.Kind(recall.Kind) == lease.Sync {
 			recall.MapVersion = n.Map().Version
@@ -63,6 +64,9 @@ func (l *leases) watch(ctx context.Context, m *wirepb.Watch) (*wirepb.WatchReply
 		}
 		l.t.Ack(id, a.Id, answer, &attr)
 		l.mu.yield()
+	}
+	if m.LeasesInUse != nil {
+		l.t.ShedIdle(id, int(m.GetLeasesInUse()), l.now())
 	}
 	defer l.t.Unnotify(id, wake)
 	end := l.now() + watchTime

@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/raftmeta/internal/admission"
 	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/tenants"
@@ -85,6 +86,12 @@ func (n *Node) route(ctx context.Context, r *wire.Request) (wire.Response, error
 
 func (n *Node) serveCommand(ctx context.Context, r *wire.Request) (wire.Response, error) {
 	came := time.Now()
+	ticket, err := n.admitCommand(ctx, r)
+	if err != nil {
+		return wire.Response{}, err
+	}
+	defer ticket.Close()
+	ctx = admission.NewContext(ctx, ticket)
 	var m wirepb.Command
 	if err := r.Decode(&m); err != nil {
 		return wire.Response{}, err
@@ -196,7 +203,7 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 		if m.Last {
 			m.Gateway = nil // It has not been authorized.
 			n.cfg.observeHeartbeat(&m, r.Peer)
-			return wire.Response{Body: reply}, control.CommitAs(ctx, n.raftLog, "end session", cfs.Op{Kind: cfs.OpExpireSession, Sess: id})
+			return wire.Response{Body: reply}, n.endSession(ctx, id, r.Peer)
 		}
 		var err error
 		if reply, err = n.sessionBeat(ctx, ls, &m, r.Peer, arrived); err != nil {

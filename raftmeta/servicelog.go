@@ -35,6 +35,10 @@ func (l serviceLog) Propose(ctx context.Context, ops ...cfs.Op) (*cfs.Reply, err
 // Confirm implements control.Log.
 func (l serviceLog) Confirm(ctx context.Context, op string) error { return l.n.confirm(ctx, op) }
 
+func (l serviceLog) awaitRound(ctx context.Context, op string, unordered bool) error {
+	return l.n.awaitRound(ctx, op, unordered)
+}
+
 // Execute implements volumes.Log.
 func (l serviceLog) Execute(ctx context.Context, c *cfs.Command) (*cfs.Reply, error) {
 	body, err := proto.Marshal(wire.CommandToPB(c))

@@ -78,7 +78,9 @@ func (ls *leaderState) renewSession(ctx context.Context, id cfs.SessionID, p *wi
 	if err != nil {
 		return err
 	}
-	if err := ls.confirm(ctx, "heartbeat"); err != nil {
+	// The leader suspends or fences a session in memory before it proposes that, so a renewal need not
+	// wait for the backlog. A refusal must: it is final, and the backlog may open the session.
+	if err := ls.awaitRound(ctx, "heartbeat", renewed); err != nil {
 		return err
 	}
 	if !renewed {

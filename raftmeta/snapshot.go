@@ -311,6 +311,8 @@ func (l *loop) install(snap *pb.Snapshot) (err error) {
 		return cfs.Errorf("install snapshot", cfs.Corrupt, "no snapshot was received for index %d", meta.GetIndex())
 	}
 	l.arrived = nil
+	l.discardRun()
+	l.backlog.entries = nil // The snapshot contains them.
 	n := l.n
 	defer func() {
 		if n.state.name != a.name { // The directory stays, because CURRENT may name it already.

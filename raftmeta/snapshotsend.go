@@ -14,18 +14,22 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ctxtime"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // present describes the applied state for Raft.
-func (l *loop) present() *pb.Snapshot {
-	term, err := l.storage.Term(l.applied)
+func (l *loop) present() *pb.Snapshot { return l.snapshotAt(l.applied) }
+
+// snapshotAt describes the state at an index that has the current membership.
+func (l *loop) snapshotAt(index uint64) *pb.Snapshot {
+	term, err := l.storage.Term(index)
 	if err != nil {
 		panic(raftPanic("cannot read the term of the applied index: " + err.Error()))
 	}
-	return &pb.Snapshot{Metadata: &pb.SnapshotMetadata{ConfState: l.conf, Index: new(l.applied), Term: new(term)}}
+	return &pb.Snapshot{Metadata: &pb.SnapshotMetadata{ConfState: l.conf, Index: new(index), Term: new(term)}}
 }
 
 // sendSnapshot streams the applied state to a member, followed by Raft's message. The state may be
@@ -51,15 +55,20 @@ func (l *loop) sendSnapshot(p *peer, m *pb.Message) {
 
 // startStream sends the present state and then m in the background, and passes the result to done.
 func (l *loop) startStream(s *stream, m *pb.Message, done func(error)) {
-	m.Snapshot = l.present()
-	position := m.Snapshot.Metadata
-	s.n, s.ctx = l.n, l.streams
-	s.head = wirepb.Snapshot{Index: position.GetIndex(), Term: position.GetTerm(), Recoveries: l.n.recoveries, Encrypted: l.n.encrypted()}
 	st := &l.n.state
 	st.mu.RLock() // The store must not be replaced before the stream ends.
 	view := st.store.View()
+	// The view is ahead of l.applied if the apply thread has just stored a run.
+	index, err := fsm.AppliedIndex(view)
+	m.Snapshot = l.snapshotAt(max(index, l.applied))
+	position := m.Snapshot.Metadata
+	s.n, s.ctx = l.n, l.streams
+	s.head = wirepb.Snapshot{Index: position.GetIndex(), Term: position.GetTerm(), Recoveries: l.n.recoveries, Encrypted: l.n.encrypted()}
 	l.n.background.Go(func() {
-		err := errors.Join(s.run(view, m), view.Close())
+		if err == nil {
+			err = s.run(view, m)
+		}
+		err = errors.Join(err, view.Close())
 		st.mu.RUnlock()
 		done(err)
 	})

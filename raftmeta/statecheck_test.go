@@ -32,6 +32,10 @@ func testCheckStateEnds(t *testing.T) {
 	// A fault in the state is reported, and does not stop the node.
 	damaged := make(chan error, 1)
 	n.loop.do(func() error { // Only the Raft loop may open a batch.
+		if err := n.loop.applyAll(); err != nil {
+			return err
+		}
+		n.loop.discardRun()
 		b := n.state.store.NewBatch()
 		damaged <- errors.Join(b.Set([]byte("B"), []byte{1}), b.Commit(), b.Close())
 		return nil

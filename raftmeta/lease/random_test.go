@@ -420,7 +420,7 @@ func TestRandom(t *testing.T) {
 			case 12, 13, 14:
 				w.open(c)
 			case 11:
-				w.tab.Shed(c.id, []Key{w.key(), {Kind: Names, Ino: w.key().Ino}}, w.now)
+				w.tab.shedKeys(c.id, []Key{w.key(), {Kind: Names, Ino: w.key().Ino}}, w.now)
 				if r.IntN(50) == 0 {
 					c.give(w.tab)
 					w.tab.EndSession(c.id)

@@ -19,10 +19,9 @@ const (
 	// shedWindow bounds the recalls that a client is serving for shedding. It is small because an
 	// awaited recall may queue behind them in the client.
 	shedWindow = 256
-	// maxOffered bounds the keys that one call of Shed considers.
-	maxOffered = 1024
-	// maxShedQueue is the length of a session's queue from which Shed ignores offers.
-	maxShedQueue = 4 * maxOffered
+	// minKept is the number of leases that a session keeps however few it uses. A mounted snapshot
+	// depends on one that its client does not count.
+	minKept = 16
 	// shedIDBit marks the IDs of these recalls. Each session numbers its own, because they would use
 	// up the 32 bits that a term has for epochs.
 	shedIDBit = 1 << 63
@@ -74,25 +73,17 @@ func (d *shedder) cancel() {
 	*d = shedder{lastID: d.lastID, canceledID: d.lastID, noProbes: d.noProbes}
 }
 
-// Shed recalls leases that a session no longer uses. For an Attr key, it also drops the record of
-// the file if that is closed; an open file keeps both. No request waits for these recalls.
-//
-// Shed ignores keys that the session does not hold, keys beyond the first 1,024, and all keys while
-// 4,096 of the session's are still being shed.
-func (t *Table) Shed(id cfs.SessionID, keys []Key, now time.Duration) {
+// ShedIdle recalls a session's oldest leases and records of closed files, so that about inUse of
+// each are left. No request waits for these recalls. Each round disturbs the client's whole cache,
+// so it does nothing unless a quarter of the records are idle.
+func (t *Table) ShedIdle(id cfs.SessionID, inUse int, now time.Duration) {
 	s := t.sessions[id]
-	if s == nil || !s.adopted || len(keys) == 0 || len(s.shed.queue) >= maxShedQueue {
+	if s == nil || !s.adopted {
 		return
 	}
-	s.shedOldest(0, 0, now)
-	for _, k := range keys[:min(len(keys), maxOffered)] {
-		h := s.leases[t.keys[k]]
-		if h == nil && k.Kind == Attr {
-			h = t.openOf(id, k.Ino)
-		}
-		if h != nil {
-			t.queueShed(h)
-		}
+	leases, opens := max(0, len(s.leases)-inUse-minKept), max(0, len(s.opens)-inUse-minKept)
+	if 4*(leases+opens) > len(s.leases)+len(s.opens) {
+		s.shedOldest(leases, opens, now)
 	}
 }
 

@@ -3,6 +3,7 @@ package lease
 import (
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -70,14 +71,37 @@ func TestOpenFilesAreNotProbedWithoutEnd(t *testing.T) {
 	}
 }
 
-func TestOffersAreBounded(t *testing.T) {
-	l := newLoadedTable(t, 1, 2*maxShedQueue, 0)
-	for keys := l.keysOf(Attr); len(keys) > 0; keys = keys[maxOffered:] {
-		l.step(func() { l.Shed(1, keys, 0) })
+// shedKeys sheds the records of particular keys, as if they were the oldest.
+func (t *Table) shedKeys(id cfs.SessionID, keys []Key, now time.Duration) {
+	s := t.sessions[id]
+	if s == nil || !s.adopted {
+		return
 	}
-	l.want("units of work", l.mostWork, maxOffered)
-	l.want("queued recalls", l.sessions[1].shed.pending(), maxShedQueue)
-	due, _ := l.Due(1, nil, 1<<20, 0)
-	due, _ = l.Due(1, due, 1<<20, 0)
-	l.want("recalls in flight", len(due), shedWindow)
+	s.shedOldest(0, 0, now)
+	for _, k := range keys {
+		h := s.leases[t.keys[k]]
+		if h == nil && k.Kind == Attr {
+			h = t.openOf(id, k.Ino)
+		}
+		if h != nil {
+			t.queueShed(h)
+		}
+	}
+}
+
+func TestIdleLeasesAreShedInBatches(t *testing.T) {
+	const leases = 8 * shedWindow
+	l := newLoadedTable(t, 1, leases, 0)
+	l.ShedIdle(1, leases*9/10, 0)
+	l.want("recalls for a few idle leases", l.sessions[1].shed.pending(), 0)
+	l.ShedIdle(1, 100, 0)
+	for due, _ := l.Due(1, nil, leases, 0); len(due) > 0; due, _ = l.Due(1, nil, leases, 0) {
+		if len(due) > shedWindow {
+			t.Fatalf("%d recalls are in flight", len(due))
+		}
+		for _, r := range due {
+			l.Ack(1, r.ID, Dropped, nil)
+		}
+	}
+	l.want("leases", l.Leases(), 100+minKept)
 }

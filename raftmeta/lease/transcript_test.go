@@ -155,7 +155,7 @@ func (s *script) line(w []string) {
 			s.say("again at %d", next.Milliseconds())
 		}
 	case "shed":
-		s.tab.Shed(s.id(w[1]), s.keys(w[2:]), s.now)
+		s.tab.shedKeys(s.id(w[1]), s.keys(w[2:]), s.now)
 	case "counts":
 		leases, opens := s.tab.Counts(s.id(w[1]))
 		s.say("%d leases, %d open", leases, opens)

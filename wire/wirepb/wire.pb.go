@@ -4160,6 +4160,7 @@ type Watch struct {
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Acks          []*Ack                 `protobuf:"bytes,3,rep,name=acks,proto3" json:"acks,omitempty"`
+	LeasesInUse   *uint32                `protobuf:"varint,4,opt,name=leases_in_use,json=leasesInUse,proto3,oneof" json:"leases_in_use,omitempty"` // the leader may recall the oldest read leases beyond this number
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4213,6 +4214,13 @@ func (x *Watch) GetAcks() []*Ack {
 		return x.Acks
 	}
 	return nil
+}
+
+func (x *Watch) GetLeasesInUse() uint32 {
+	if x != nil && x.LeasesInUse != nil {
+		return *x.LeasesInUse
+	}
+	return 0
 }
 
 type Ack struct {
@@ -11940,11 +11948,13 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06leases\x18\n" +
 	" \x01(\x04R\x06leases\x12\x14\n" +
 	"\x05opens\x18\v \x01(\x04R\x05opens\x12\x10\n" +
-	"\x03key\x18\f \x01(\fR\x03key\"_\n" +
+	"\x03key\x18\f \x01(\fR\x03key\"\x9a\x01\n" +
 	"\x05Watch\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12&\n" +
-	"\x04acks\x18\x03 \x03(\v2\x12.claudefs.wire.AckR\x04acks\"l\n" +
+	"\x04acks\x18\x03 \x03(\v2\x12.claudefs.wire.AckR\x04acks\x12'\n" +
+	"\rleases_in_use\x18\x04 \x01(\rH\x00R\vleasesInUse\x88\x01\x01B\x10\n" +
+	"\x0e_leases_in_use\"l\n" +
 	"\x03Ack\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12'\n" +
@@ -12957,6 +12967,7 @@ func file_wire_wirepb_wire_proto_init() {
 		return
 	}
 	file_wire_wirepb_monitor_proto_init()
+	file_wire_wirepb_wire_proto_msgTypes[37].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

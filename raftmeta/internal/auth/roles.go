@@ -18,7 +18,7 @@ func mayQuery(role cfs.Role, kind cfs.QueryKind) bool {
 	case cfs.QueryStatfs, cfs.QueryMap:
 		return true
 	case cfs.QueryLookup, cfs.QueryGetAttr, cfs.QueryReadDir, cfs.QueryReadlink, cfs.QueryGetXattr,
-		cfs.QueryListXattr, cfs.QueryExtents, cfs.QueryLock, cfs.QueryLookupFold, cfs.QuerySnapshots, cfs.QueryInodes, cfs.QueryLeaseRange,
+		cfs.QueryListXattr, cfs.QueryExtents, cfs.QueryLock, cfs.QueryLookupFold, cfs.QuerySnapshots, cfs.QueryInodes, cfs.QueryLeaseRange, cfs.QueryRetain,
 		cfs.QueryOwnerQuotas:
 		return role.IsClient()
 	case cfs.QueryUsage, cfs.QueryConsumers:

@@ -51,11 +51,13 @@ func TestOnlyCommittedEntriesTakeEffect(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			l := openIdleLoop(t, "test", []string{"127.0.0.1:1"})
-			defer l.startStager()()
+			l.thread.start()
+			defer l.thread.stop()
 			committed := sessionEntries(t, l, c.committed)
 			l.stage(sessionEntries(t, l, c.staged))
 			replayMust(t, l.apply(nil))
-			if l.awaitStaged() == nil {
+			l.thread.wait()
+			if l.backlog.run == nil {
 				t.Fatal("nothing is staged")
 			}
 			if got := sessionNames(t, l); got != "" {
@@ -65,6 +67,7 @@ func TestOnlyCommittedEntriesTakeEffect(t *testing.T) {
 				committed[0].Data = []byte("cannot be decoded")
 			}
 			replayMust(t, l.apply(committed))
+			replayMust(t, l.applyAll())
 			if got := sessionNames(t, l); got != c.committed || l.applied != committed[len(committed)-1].GetIndex() {
 				t.Errorf("sessions %q at index %d, want %q", got, l.applied, c.committed)
 			}
