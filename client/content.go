@@ -73,9 +73,11 @@ func (n *inode) recallRead(epoch uint64, contentStays, cached bool) bool {
 	// A recall of the content may have ended the lease while this one was in flight.
 	held := cached || n.extents.valid && n.extents.leaseGen == n.c.leases.State().LeaseGen || n.rightsLocked().Has(coherence.LeasedPages)
 	n.dropExtentsLocked()
-	keeps := contentStays && held && n.isOpen() && n.c.frontEnd.content() != nil
+	// The pages stay even if the lease is no longer known here. If the leader has it, the answer
+	// keeps it. If not, the recall that ended it has dropped them.
+	keeps := contentStays && n.isOpen() && n.c.frontEnd.content() != nil
 	switch {
-	case keeps:
+	case keeps && held:
 		n.state.KeepContent(epoch)
 	case contentStays:
 		n.state.KeepContent(0)

@@ -18,6 +18,9 @@ type inherited struct {
 	files []*File
 	// unreleased are unlinked inodes that the session may still hold.
 	unreleased []cfs.Ino
+	// content is what the observer had cached in the session.
+	content []CachedContent
+	session cfs.SessionID
 	// pending is closed and cleared by FinishResume. It is nil in a client that did not resume.
 	pending chan struct{}
 }
@@ -48,6 +51,7 @@ func (c *Client) restore(st *savedSession) error {
 	for i := range st.Inodes {
 		c.restoreInode(&st.Inodes[i])
 	}
+	c.inherited.content, c.inherited.session = st.Content, st.Session
 	c.inherited.unreleased, c.inherited.pending = st.Unreleased, make(chan struct{})
 	return nil
 }
@@ -97,7 +101,7 @@ func (c *Client) FinishResume() {
 	if h.pending != nil {
 		close(h.pending)
 	}
-	h.files, h.unreleased, h.pending = nil, nil, nil
+	h.files, h.unreleased, h.content, h.pending = nil, nil, nil, nil
 	h.mu.Unlock()
 	for _, f := range files {
 		f.end()

@@ -39,6 +39,7 @@ type savedSession struct {
 	Unreleased     []cfs.Ino
 	LostNames      map[cfs.Ino]savedError
 	OtherLostNames savedError
+	Content        []CachedContent `json:",omitempty"`
 }
 
 // savedInode is an inode that is open or has an unreported error.

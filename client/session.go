@@ -18,7 +18,7 @@ func (c *Client) sessionHooks() session.Hooks {
 		Returned: c.replay.begin, Present: c.cache.RevokeGrants, Claims: c.claimIDs,
 		Reported:   func(req *wirepb.Heartbeat) { c.salvage.report.delivered(req.Loss) },
 		Syncing:    func() { c.syncing.set(syncGrace) },
-		EpochEnded: func() { c.frontEnd.invalidate(Observer.ForgetAll) },
+		EpochEnded: c.endEpoch,
 		Expiring: func(old *session.Session) {
 			c.salvage.begin(c.lastLinks(c.inodes.all()), old.Absence() != 0)
 			c.locksLost(old)

@@ -90,6 +90,9 @@ func (c *Client) saveState() *savedSession {
 	for _, n := range c.inodes.all() {
 		st.Inodes = append(st.Inodes, n.save())
 	}
+	if o := c.frontEnd.retaining(); o != nil {
+		st.Content = o.CachedContent()
+	}
 	return st
 }
 

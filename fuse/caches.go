@@ -293,22 +293,36 @@ func (k *caches) expireEntry(e entryKey) error {
 	return err
 }
 
-// ForgetAll has the kernel ask for everything. Only pages that are mapped it may have for a little longer: read(2)
-// looks at the attributes first.
+// ForgetAll implements client.Observer. Mapped pages may stay a little longer than it takes, but
+// read(2) checks the attributes first.
 func (k *caches) ForgetAll() {
+	// The session may have ended with a restore of the cluster, after which versions can repeat.
+	k.fs.pageCache.invalidateAll()
+	k.forgetMetadata(func() { k.dropOpen(func(*openFile) bool { return true }) })
+}
+
+// forgetMetadata invalidates all attributes and entries. It calls startPages, which must not block,
+// as soon as the replies in flight have arrived.
+func (k *caches) forgetMetadata(startPages func()) {
 	k.privs.invalidateAll()
 	k.fs.metrics.told[tellAll].Inc()
 	for _, h := range k.fs.files.all {
 		k.fs.sizer.views.get(h.ino).recalled()
 	}
 	time.Sleep(intoKernel) // A reply in flight could undo the invalidation.
+	startPages()
 	k.inodes.each(func(i cfs.Ino) { k.tell(tellInode, k.fs.kernel.InvalidateInode(i, -1, 0)) })
-	k.dropOpen(func(*openFile) bool { return true })
 	k.entries.forgetAll()
 }
 
 // dropOpen has the kernel drop the pages of the open files that which picks, in the background until the channel is closed.
 func (k *caches) dropOpen(which func(*openFile) bool) <-chan struct{} {
+	return k.eachOpen(which, k.dropInode)
+}
+
+// eachOpen sends a notification for each of the selected open files, in the background. The channel
+// is closed when all are done.
+func (k *caches) eachOpen(which func(*openFile) bool, send func(cfs.Ino) error) <-chan struct{} {
 	open := map[cfs.Ino]struct{}{}
 	for _, h := range k.fs.files.all {
 		if which(h) {
@@ -323,7 +337,7 @@ func (k *caches) dropOpen(which func(*openFile) bool) <-chan struct{} {
 			k.forgetting <- struct{}{}
 			wg.Go(func() {
 				defer func() { <-k.forgetting }()
-				k.tell(tellInode, k.dropInode(i))
+				k.tell(tellInode, send(i))
 			})
 		}
 		wg.Wait()

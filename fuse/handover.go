@@ -199,13 +199,15 @@ func (s *Server) continueWith(cfg Config, d *kernel.Dev, m *handover.Mount, loss
 			s.fs.guard.fence(h)
 		}
 	}
+	content, retain := cfg.Client.InheritedContent()
+	s.fs.caches.inherit(content)
 	cfg.Client.FinishResume()
 	s.transport = d
 	s.makeRecoverable(cfg)
 	releasePins()
 	s.start(true)
-	// No lease covers the cached pages, so no recall would drop them.
-	s.fs.caches.dropOpen(func(*openFile) bool { return true })
+	// The leases may have ended during the pause, and then no recall would drop the pages.
+	s.fs.caches.revalidateOpen(retain)
 	s.startGuard()
 }
 

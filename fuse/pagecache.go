@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/sysmem"
 )
 
@@ -133,4 +134,30 @@ func (c *pageCache) invalidate(ino cfs.Ino) {
 	s := c.lock(ino)
 	defer s.Unlock()
 	delete(s.files, ino)
+}
+
+// invalidateAll is invalidate for every file.
+func (c *pageCache) invalidateAll() {
+	for i := range c.shards {
+		s := c.lock(cfs.Ino(i))
+		clear(s.files)
+		s.Unlock()
+	}
+}
+
+// closedFiles returns up to limit closed files whose pages hold exactly one committed version.
+func (c *pageCache) closedFiles(limit int) (files []client.CachedContent) {
+	for i := range c.shards {
+		s := c.lock(cfs.Ino(i))
+		for ino, p := range s.files {
+			if len(files) == limit {
+				break
+			}
+			if !p.stale && !p.written && s.handles[ino] == 0 {
+				files = append(files, client.CachedContent{Ino: ino, Version: p.gen})
+			}
+		}
+		s.Unlock()
+	}
+	return files
 }

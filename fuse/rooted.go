@@ -139,6 +139,7 @@ func (r rooted) LeasedName(dir cfs.Ino, name string) (cfs.Ino, time.Duration) {
 type observer interface {
 	client.EntryObserver
 	client.ContentObserver
+	client.RetainingObserver
 	client.Drainer
 }
 

@@ -2,7 +2,10 @@
 package twogen
 
 // Map is empty as its zero value, and is not safe for concurrent use.
-type Map[K comparable, V any] struct{ young, old map[K]V }
+type Map[K comparable, V any] struct {
+	young, old map[K]V
+	rotated    bool // since the last DropIdle
+}
 
 // Get returns a value, and moves it to the young generation.
 func (g *Map[K, V]) Get(k K, bound int) (V, bool) {
@@ -34,7 +37,15 @@ func (g *Map[K, V]) Put(k K, v V, bound int) {
 }
 
 // Rotate drops the old generation, and starts a new young one.
-func (g *Map[K, V]) Rotate() { g.old, g.young = g.young, make(map[K]V) }
+func (g *Map[K, V]) Rotate() { g.old, g.young, g.rotated = g.young, make(map[K]V), len(g.young) > 0 }
+
+// DropIdle drops entries that have not been used since its last call.
+func (g *Map[K, V]) DropIdle() {
+	if !g.rotated { // Otherwise they are gone already, and the old generation is recent.
+		g.Rotate()
+	}
+	g.rotated = false
+}
 
 // Delete removes a key.
 func (g *Map[K, V]) Delete(k K) {

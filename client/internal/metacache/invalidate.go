@@ -132,3 +132,25 @@ func (c *Cache) Commands(ino cfs.Ino) (begun uint64, busy bool) {
 	defer s.mu.Unlock()
 	return sl.begun, sl.changing > 0
 }
+
+// DropIdle evicts the attributes and names that have not been used since its last call. It returns
+// the number of leases that the remaining entries need.
+func (c *Cache) DropIdle() (leases int) {
+	dirs := map[cfs.Ino]struct{}{} // The names of a directory share one further lease.
+	for i := range c.shards {
+		s := &c.shards[i]
+		s.mu.Lock()
+		s.attrs.DropIdle()
+		s.names.DropIdle()
+		for range s.attrs.All {
+			leases++
+		}
+		for k := range s.names.All {
+			leases++
+			dirs[k.dir] = struct{}{}
+		}
+		leases += len(s.listings)
+		s.mu.Unlock()
+	}
+	return leases + len(dirs)
+}

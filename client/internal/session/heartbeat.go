@@ -103,8 +103,15 @@ func (m *Manager) raiseFloor(s *Session) error {
 // noteEpoch handles the epoch in a response. The leader treats the first use of a new epoch as the
 // return of all older leases, so the caches are dropped first.
 func (m *Manager) noteEpoch(leaseGen, epoch uint64) {
+	if epoch == m.Leases.State().Epoch {
+		return
+	}
+	// Heartbeats and watches keep reporting the new epoch meanwhile, and must not start over.
+	m.ending.Lock()
+	defer m.ending.Unlock()
+	left := time.Duration(m.Leases.State().ReadUntil - m.Leases.Now())
 	if next, ok := m.Leases.endEpoch(leaseGen, epoch); ok {
-		m.hooks.EpochEnded()
+		m.hooks.EpochEnded(epoch, left)
 		leaseGen = next
 	}
 	m.Leases.startEpoch(leaseGen, epoch)
@@ -153,7 +160,7 @@ func (m *Manager) RunWatches() {
 // watchOnce sends one Watch. It is not retried, because its acknowledgements are only valid for
 // this leader, which repeats unacknowledged recalls.
 func (m *Manager) watchOnce(st *LeaseState, acks []*wirepb.Ack) error {
-	req := &wirepb.Watch{Session: uint64(st.Session), Epoch: st.Epoch, Acks: acks}
+	req := &wirepb.Watch{Session: uint64(st.Session), Epoch: st.Epoch, Acks: acks, LeasesInUse: m.Leases.inUse.Swap(nil)}
 	var reply wirepb.WatchReply
 	ctx, cancel := context.WithTimeout(m.ctx, watchTimeout)
 	defer cancel()

@@ -49,8 +49,9 @@ type LeaseState struct {
 type Leases struct {
 	state        atomic.Pointer[LeaseState]
 	Now          func() int64
-	heartbeatDue chan struct{} // a heartbeat is due at once
-	acked        chan struct{} // acknowledgements wait
+	heartbeatDue chan struct{}          // a heartbeat is due at once
+	acked        chan struct{}          // acknowledgements wait
+	inUse        atomic.Pointer[uint32] // for the next Watch, or nil
 
 	mu      sync.Mutex // serializes changes of state, and guards the rest
 	acks    []*wirepb.Ack
@@ -247,6 +248,10 @@ func (l *Leases) State() *LeaseState { return l.state.Load() }
 
 // HeartbeatNow requests a heartbeat before the next is due.
 func (l *Leases) HeartbeatNow() { ctxsync.Signal(l.heartbeatDue) }
+
+// ReportInUse asks the leader to recall all but n of the session's read leases. The request may be
+// lost.
+func (l *Leases) ReportInUse(n int) { l.inUse.Store(new(uint32(n))) }
 
 // Unclaim lets a recall be served again when it is next delivered.
 func (l *Leases) Unclaim(id uint64) {

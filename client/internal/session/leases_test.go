@@ -16,7 +16,7 @@ func TestLeasesIgnoreResponsesOfEarlierGenerations(t *testing.T) {
 		t.Errorf("after a heartbeat: %+v", st)
 	}
 	dropped := 0
-	m := &Manager{Leases: l, hooks: Hooks{EpochEnded: func() {
+	m := &Manager{Leases: l, hooks: Hooks{EpochEnded: func(uint64, time.Duration) {
 		if dropped++; l.State().Epoch != 5 || l.State().ReadUntil != 0 {
 			t.Errorf("while the caches are dropped: %+v", l.State())
 		}

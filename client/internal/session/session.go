@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/internal/chanlock"
 	"github.com/claudefs/claudefs/internal/notify"
 	"github.com/claudefs/claudefs/internal/ratelimit"
 	"github.com/claudefs/claudefs/wire"
@@ -82,8 +83,9 @@ type Hooks struct {
 	Syncing func()
 	// Recall must not block. It ends with Leases.Acknowledge or Leases.Unclaim, possibly later.
 	Recall func(epoch uint64, r *wirepb.Recall)
-	// EpochEnded drops what was cached under the read leases, before the next epoch is used.
-	EpochEnded func()
+	// EpochEnded drops what was cached under the read leases, before the next epoch is used. left
+	// is how long they would still have lasted.
+	EpochEnded func(next uint64, left time.Duration)
 	// Expiring is called before an expired session is replaced, and Expired afterwards.
 	Expiring, Expired func(old *Session)
 	// Returned is called when the session learns of an absence, and must not wait for the cluster. It
@@ -113,6 +115,7 @@ type Manager struct {
 	current  atomic.Pointer[Session]
 	commands chan struct{}   // a semaphore
 	opening  ctxsync.Mutex   // held while a session is replaced
+	ending   chanlock.Mutex  // held while an epoch ends
 	beats    notify.Notifier // after each heartbeat
 }
 
