@@ -79,6 +79,27 @@ type cost struct {
 	elapsed time.Duration // simulated
 }
 
+// Bounds on one step of a voter. CPU time does not advance the simulated clock, so they are counts.
+// A unit of either takes about a microsecond.
+var maxStep = map[string]float64{
+	"claudefs_raft_longest_apply_step_rows":    32 << 10,
+	"claudefs_raft_lease_longest_step_records": 8 << 10,
+}
+
+// checkSteps fails if a voter has taken a long step within the last minute.
+func (f *farm) checkSteps(scenario string) {
+	for name, limit := range maxStep {
+		var longest float64
+		for _, s := range f.Servers[:voters] {
+			longest = max(longest, f.metric(f.node(s), name))
+		}
+		f.t.Logf("%s: %s is %.0f", scenario, name, longest)
+		if longest == 0 || longest > limit {
+			f.t.Errorf("%s: %s is %.0f, want 1 to %.0f", scenario, name, longest, limit)
+		}
+	}
+}
+
 // measure runs a scenario. The CPU time comes from a profile of the whole process, so it includes
 // the simulated network and disks of the leader, but not the garbage collector's workers.
 func (f *farm) measure(p *profiler, name string, scenario func()) cost {

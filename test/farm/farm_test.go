@@ -52,6 +52,7 @@ type scenario struct {
 type job struct {
 	*farm
 	library, shared, checkpoints cfs.Ino
+	shards                       cfs.Ino
 	before                       *admin.Status
 }
 
@@ -68,6 +69,8 @@ var scenarios = []scenario{
 	{"job start", "an open", nil, (*job).start, func(j *job) (int, int) { return j.clients * (libraryFiles + 1), j.clients * (libraryFiles + 1) }},
 	{"checkpoint", "a file", nil, (*job).checkpoint, perCheckpointFile},
 	{"deletes", "a file", nil, (*job).deleteCheckpoint, perCheckpointFile},
+	{"large removal", "a file", (*job).writeShards, (*job).removeShards, (*job).checkRemoval},
+	{"job end", "a client", (*job).listTree, (*job).end, (*job).checkEnd},
 	{"lost drive", "a client or server", (*job).breakDrive, (*job).rebuildDrive, (*job).checkRebuild},
 	{"new leader", "a client or server", nil, (*job).loseLeader, (*job).checkElection},
 	{"lost rack", "a client or server; traffic also for each changed group", nil, (*job).loseRack, (*job).checkRack},
@@ -115,6 +118,7 @@ func runScenarios(t *testing.T, p *profiler, s size) (results []result) {
 				sc.prepare(j)
 			}
 			r := result{cost: j.measure(p, sc.name, func() { sc.run(j) })}
+			j.checkSteps(sc.name)
 			cpu, bytes := sc.operations(j)
 			r.cpuEach, r.bytesEach = r.cpu.Seconds()/float64(cpu), r.bytes/float64(bytes)
 			var memory runtime.MemStats

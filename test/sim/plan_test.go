@@ -45,6 +45,8 @@ type plan struct {
 	MaxLeases           int          `json:",omitempty"`
 	// Level, if set, is the feature level at the start. The sites are upgraded during the faults.
 	Level cfs.Level `json:",omitempty"`
+	// RowTime is how long a state machine takes for a row. Without it, the log has no backlog.
+	RowTime time.Duration `json:",omitempty"`
 
 	Mounts       int   // at each site; the default and the minimum is 4
 	ClientMemory int64 // the default is smallClient
@@ -151,6 +153,7 @@ func randomPlan(seed uint64) plan {
 	}
 	p.pickOutage(rng)
 	p.MaxLeases = pick(rng, 0, 0, 0, 0, 200, 600) // With a small limit, the leader keeps shedding.
+	p.RowTime = pick(rng, 0, time.Microsecond, 40*time.Microsecond)
 	return p
 }
 

@@ -32,6 +32,7 @@ type site struct {
 	disks   fullDisks
 
 	clockJumps [8]atomic.Int64 // by node ID
+	rowTimes   [8]atomic.Int64 // the same; see plan.RowTime
 	// weakServer has the one device that faults may damage, so that no data is beyond repair.
 	weakServer *testcluster.Server
 	snapshots  map[string]tree
@@ -49,6 +50,7 @@ func newSite(r *run, name string, l layout) *site {
 	if first := len(r.sites) == 0; first && r.has("fill") || !first && r.SmallPeer {
 		opt.DeviceBytes = l.smallDeviceBytes()
 	}
+	s.setRowTime(r.RowTime)
 	s.Cluster = testcluster.New(r.t, opt)
 	if r.WriteThrough && cmp.Or(r.Level, cfs.MaxLevel) >= cfs.LevelRanges {
 		r.must(s.Admin.SetSharedWrites(within(callTimeout), "immediate"))
@@ -68,6 +70,7 @@ func (s *site) configure(cfg *node.Config) {
 	cfg.Machine = s.Hardware
 	cfg.OutAfter, cfg.Timeouts.SessionLimit = s.OutAfter, sessionLimit
 	cfg.ClockJump = func() time.Duration { return time.Duration(s.clockJumps[cfg.NodeID].Load()) }
+	cfg.ApplyDelay = func(rows int) time.Duration { return time.Duration(int64(rows) * s.rowTimes[cfg.NodeID].Load()) }
 	if s.Level != 0 {
 		cfg.Levels = cfs.LevelRange{Min: cfs.LevelBase, Max: s.Level}
 	}
