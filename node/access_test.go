@@ -244,6 +244,7 @@ const accessTable = `
 	query getlock           --CGASWR
 	query lookupfold        --CGASWR
 	query leaserange        --CGASWR
+	query retain            --CGASWR
 	query snapshots         --CGASWR
 	query feed              ----AS--
 	query stripes           ----AS--
