@@ -84,6 +84,9 @@ func (l *lane) admit(s *share, rows int) {
 func (l *lane) release(s *share, estimated, actual int) {
 	l.admitted -= estimated
 	s.start += actual - estimated
+	if l.waiting == 0 { // The command has kept no other waiting, so its flow owes nothing.
+		s.start = min(s.start, l.now)
+	}
 	l.reorder(s)
 }
 

@@ -24,6 +24,8 @@ const (
 	// A flow is forgotten after flowMemory without commands, or earlier if there are many.
 	flowMemory   = 10 * time.Second
 	maxIdleFlows = 128 << 10
+	// excessMemory is how long a flow may be idle before flow.excess no longer applies.
+	excessMemory = 500 * time.Millisecond
 
 	// Background commands get one of backgroundParts of the time while others are active, that is,
 	// have been in the queue within activeFor.
@@ -58,8 +60,9 @@ type flow struct {
 	waiting int
 	usedAt  time.Time
 	// excess is by how many rows its last command exceeded the estimate. The size of a file that is
-	// removed or overwritten cannot be seen in the command, but the next one is usually alike.
+	// removed or overwritten cannot be seen in the command, but the next of its kind is often alike.
 	excess      int
+	excessKind  cfs.OpKind
 	urgentUntil time.Time // see Expedite
 }
 
@@ -79,7 +82,10 @@ func (q *Queue) Admit(ctx context.Context, req Request) (*Ticket, error) {
 	if f.waiting >= maxFlowTickets || f.waiting > 0 && q.waitingBytes > maxWaitingBytes {
 		return nil, cfs.Errorf("command", cfs.Overloaded, "%d commands of session %d are already queued", f.waiting, req.Flow.Session)
 	}
-	t := &Ticket{q: q, flow: f, req: req, rows: req.Rows + f.excess}
+	t := &Ticket{q: q, flow: f, req: req, rows: req.Rows}
+	if req.Kind == f.excessKind {
+		t.rows += f.excess
+	}
 	f.tickets++
 	if err := t.awaitLocked(ctx); err != nil {
 		f.tickets--
@@ -121,6 +127,9 @@ func (q *Queue) flowLocked(id Flow) *flow {
 		q.sweepLocked(now)
 		f = &flow{}
 		q.flows[id] = f
+	}
+	if f.tickets == 0 && now.Sub(f.usedAt) > excessMemory {
+		f.excess = 0
 	}
 	f.usedAt = now
 	return f

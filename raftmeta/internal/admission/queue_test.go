@@ -114,6 +114,17 @@ func TestQuietAndUrgentCommandsOvertakeABurst(t *testing.T) {
 	})
 }
 
+func TestCostlyCommandBeforeABurstIsForgotten(t *testing.T) {
+	withLeader(t, func(t *testing.T, l *leader) {
+		l.commit(request(1, Normal, 50), 10*bulkRows)
+		l.crowd(1000)
+		time.Sleep(time.Second)
+		if took := l.commit(request(1, Normal, 50), 50); took > windowTime {
+			t.Errorf("a small command waits %v", took)
+		}
+	})
+}
+
 // A round takes longer than the clients wait before they resend.
 func TestFlowsGetEqualShares(t *testing.T) {
 	withLeader(t, func(t *testing.T, l *leader) {

@@ -32,8 +32,9 @@ type Request struct {
 	Flow  Flow
 	Seq   uint64 // orders the commands of a flow, so that a retry regains its place
 	Class Class
-	Rows  int // the estimated cost
-	Bytes int // the memory that it holds while it waits
+	Kind  cfs.OpKind // of the last operation
+	Rows  int        // the estimated cost
+	Bytes int        // the memory that it holds while it waits
 }
 
 // Typical costs, from BenchmarkLargestCommand in package raftmeta.
@@ -70,17 +71,17 @@ func Describe(body []byte, key string) Request {
 		case field == fieldSeq && message == nil:
 			r.Seq = number
 		case field == fieldOps && message != nil:
-			class, rows := describeOp(message)
+			kind, class, rows := describeOp(message)
 			if !first && class != r.Class {
 				class = Normal
 			}
-			r.Class, r.Rows, first = class, r.Rows+rows, false
+			r.Kind, r.Class, r.Rows, first = kind, class, r.Rows+rows, false
 		}
 	})
 	return r
 }
 
-func describeOp(op []byte) (class Class, rows int) {
+func describeOp(op []byte) (k cfs.OpKind, class Class, rows int) {
 	var kind, flags, mask uint64
 	rows = opRows
 	eachField(op, func(field protowire.Number, number uint64, _ []byte) {
@@ -95,13 +96,14 @@ func describeOp(op []byte) (class Class, rows int) {
 			rows += extentRows
 		}
 	})
-	switch k := cfs.OpKind(kind); {
+	k = cfs.OpKind(kind)
+	switch {
 	case k == cfs.OpSurrender, k == cfs.OpLock && uint32(flags)&cfs.LockReturn != 0:
-		return Urgent, rows
+		return k, Urgent, rows
 	case k == cfs.OpSetAttr && mask == uint64(cfs.SetRelatime):
-		return Background, rows
+		return k, Background, rows
 	}
-	return Normal, rows
+	return k, Normal, rows
 }
 
 // eachField calls fn with the varint and the length-delimited fields of a message. The last

@@ -80,7 +80,8 @@ func (t *Ticket) Applied(u Usage) {
 	t.q.mu.Lock()
 	defer t.q.mu.Unlock()
 	rows := u.Rows + t.req.Bytes/bytesPerRow
-	t.proposed, t.flow.excess = false, max(0, rows-t.req.Rows)
+	t.proposed = false
+	t.flow.excess, t.flow.excessKind = max(0, rows-t.req.Rows), t.req.Kind
 	t.q.paceLocked(t.class, u.Time)
 	t.releaseLocked(rows)
 }
