@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/metacache"
 )
 
@@ -17,9 +18,15 @@ type CachedContent struct {
 	Size    uint64 `json:",omitzero"`
 }
 
-// RetainFunc leases the content of open files again, and returns those that are unchanged. The
-// observer must drop the others. It returns within a short time, even without an answer.
-type RetainFunc func([]CachedContent) map[cfs.Ino]bool
+// Retained is the current version of a file whose content is leased again.
+type Retained struct {
+	CachedContent
+	Unchanged bool // the observer has this version
+}
+
+// RetainFunc leases the content of open files again. The observer must drop those that it does not
+// return as unchanged. It returns within a short time, even without an answer.
+type RetainFunc func([]CachedContent) map[cfs.Ino]Retained
 
 // RetainingObserver is an Observer that keeps unchanged content across lease epochs and
 // takeovers. Versions are compared only within one session. A restore of the cluster could repeat
@@ -54,7 +61,7 @@ func (c *Client) endEpoch(next uint64, left time.Duration) {
 	}
 	timeout := max(left, ForgetTimeout)
 	deadline := time.Now().Add(timeout - keepMargin) // The observer needs the rest to drop pages.
-	retain := func(files []CachedContent) map[cfs.Ino]bool { return c.retainContent(files, next, deadline) }
+	retain := func(files []CachedContent) map[cfs.Ino]Retained { return c.retainContent(files, next, deadline) }
 	if done := c.frontEnd.start(func(Observer) { o.EndEpoch(retain) }); done != nil {
 		c.frontEnd.await(done, timeout)
 	}
@@ -66,7 +73,7 @@ func (c *Client) InheritedContent() ([]CachedContent, RetainFunc) {
 	h := &c.inherited
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	retain := func(files []CachedContent) map[cfs.Ino]bool {
+	retain := func(files []CachedContent) map[cfs.Ino]Retained {
 		return c.retainContent(files, c.leases.State().Epoch, time.Now().Add(ForgetTimeout))
 	}
 	if c.Session() != h.session {
@@ -76,12 +83,12 @@ func (c *Client) InheritedContent() ([]CachedContent, RetainFunc) {
 }
 
 // retainContent implements RetainFunc for an epoch.
-func (c *Client) retainContent(files []CachedContent, epoch uint64, deadline time.Time) map[cfs.Ino]bool {
+func (c *Client) retainContent(files []CachedContent, epoch uint64, deadline time.Time) map[cfs.Ino]Retained {
 	ctx, cancel := context.WithDeadline(c.ctx, deadline)
 	defer cancel()
 	// If the time runs out, the small files are the cheapest to fetch again.
 	slices.SortFunc(files, func(a, b CachedContent) int { return cmp.Or(cmp.Compare(b.Size, a.Size), cmp.Compare(a.Ino, b.Ino)) })
-	kept := map[cfs.Ino]bool{}
+	kept := map[cfs.Ino]Retained{}
 	for batch := range slices.Chunk(files, cfs.MaxQueryInodes) {
 		q, versions := &cfs.Query{Kind: cfs.QueryRetain, Session: c.Session(), Epoch: epoch}, map[cfs.Ino]uint64{}
 		for _, f := range batch {
@@ -96,16 +103,16 @@ func (c *Client) retainContent(files []CachedContent, epoch uint64, deadline tim
 		}
 		for i := range a.Ahead {
 			now := &a.Ahead[i].Attr
-			if n := c.inodes.find(now.Ino); n != nil && versions[now.Ino] == now.ContentVersion() {
-				kept[now.Ino] = n.retainContent(epoch, asked)
+			if n := c.inodes.find(now.Ino); n != nil && n.retainContent(epoch, asked) {
+				kept[now.Ino] = Retained{CachedContent{now.Ino, now.ContentVersion(), now.Size}, n.unchangedSince(versions[now.Ino], now)}
 			}
 		}
 	}
 	return kept
 }
 
-// retainContent records a new lease on unchanged content, and reports whether the observer may keep
-// it. The version says nothing about writes that have been lost, or may still be.
+// retainContent records a new lease on the content, and reports whether its version can be relied
+// on. A version says nothing about writes that have been lost, or may still be.
 func (n *inode) retainContent(epoch uint64, asked metacache.Grant) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -114,4 +121,14 @@ func (n *inode) retainContent(epoch uint64, asked metacache.Grant) bool {
 	}
 	n.state.KeepContent(epoch)
 	return true
+}
+
+// unchangedSince reports whether a file has had no change since a version, other than this
+// client's writes, which have passed through the observer.
+func (n *inode) unchangedSince(version uint64, now *cfs.Attr) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	lease := n.state.Lease()
+	exclusive := n.rightsLocked().Has(coherence.OwnContent) && now.Owner == lease.Session && version >= lease.Content
+	return version == now.ContentVersion() || exclusive
 }

@@ -136,6 +136,16 @@ func (c *pageCache) invalidate(ino cfs.Ino) {
 	delete(s.files, ino)
 }
 
+// versionOf returns the content version of a file's pages, or 0 if it is unknown.
+func (c *pageCache) versionOf(ino cfs.Ino) uint64 {
+	s := c.lock(ino)
+	defer s.Unlock()
+	if p := s.files[ino]; !p.stale {
+		return p.gen
+	}
+	return 0
+}
+
 // invalidateAll is invalidate for every file.
 func (c *pageCache) invalidateAll() {
 	for i := range c.shards {

@@ -26,20 +26,36 @@ func (k *caches) revalidateOpen(retain client.RetainFunc) {
 	known := k.openContent()
 	isKnown := func(h *openFile) bool { return known[h.ino].Ino != 0 }
 	k.dropOpen(func(h *openFile) bool { return !isKnown(h) })
-	kept := retain(slices.Collect(maps.Values(known)))
-	k.dropOpen(func(h *openFile) bool { return isKnown(h) && !kept[h.ino] })
+	current := retain(slices.Collect(maps.Values(known)))
+	record := func(now client.Retained) {
+		v := k.fs.sizer.views.get(now.Ino)
+		v.update(func() { v.content = contentVersion{fileVersion{gen: now.Version}, now.Size} })
+	}
+	k.eachOpen(func(h *openFile) bool { return isKnown(h) && !current[h.ino].Unchanged }, func(ino cfs.Ino) error {
+		err := k.dropInode(ino)
+		if now, ok := current[ino]; ok && err == nil { // Later pages can then outlast the next epoch.
+			record(now)
+		}
+		return err
+	})
+	for _, now := range current {
+		if now.Unchanged {
+			record(now)
+		}
+	}
 	// Another client may have opened a file unnoticed, and must see the stores to its mappings.
-	k.eachOpen(func(h *openFile) bool { return kept[h.ino] && h.canStore() }, k.writeBackMappings)
+	k.eachOpen(func(h *openFile) bool { return current[h.ino].Unchanged && h.canStore() }, k.writeBackMappings)
 }
 
 // openContent returns the versions of the open files' pages, as far as they are known.
 func (k *caches) openContent() map[cfs.Ino]client.CachedContent {
 	known := map[cfs.Ino]client.CachedContent{}
 	for _, h := range k.fs.files.all {
-		v := k.fs.sizer.views.get(h.ino)
+		// Both are lower bounds. The first follows other mounts' changes, the second this one's.
+		v, advanced := k.fs.sizer.views.get(h.ino), k.fs.pageCache.versionOf(h.ino)
 		v.update(func() {
 			if v.content.gen != 0 && !v.backed {
-				known[h.ino] = client.CachedContent{Ino: h.ino, Version: v.content.gen, Size: v.content.size}
+				known[h.ino] = client.CachedContent{Ino: h.ino, Version: max(v.content.gen, advanced), Size: v.content.size}
 			}
 		})
 	}

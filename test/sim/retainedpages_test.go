@@ -16,6 +16,11 @@ import (
 func (m *mount) mapFile(name string) func(want []byte) uint64 {
 	f, err := m.OpenAt(within(callTimeout), root, cfs.RootIno, name, os.O_RDONLY)
 	m.site.must(err)
+	return m.mapOpen(f, name)
+}
+
+// mapOpen is mapFile for a file that is open already.
+func (m *mount) mapOpen(f openFile, name string) func(want []byte) uint64 {
 	return func(want []byte) uint64 {
 		got, before := make([]byte, len(want)), m.client.Stats().ShardsFetched()
 		m.site.succeeds(f.(kernelFile).ReadMapped(within(callTimeout), got, 0))
@@ -65,6 +70,31 @@ func TestUnchangedFilesKeepTheirPages(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestFilesChangedWhileOpenKeepTheirPages(t *testing.T) {
+	first, second := content(1, 0, 256<<10), content(1, 1, 256<<10)
+	simulate(t, threeServers(), func(r *run) {
+		s := r.sites[0]
+		m := s.newMountWith(client.Config{MemoryBytes: client.MinMemoryBytes})
+		s.put("foreign", first)
+		time.Sleep(time.Second)
+		f, err := m.OpenAt(within(callTimeout), root, cfs.RootIno, "own", os.O_RDWR|os.O_CREATE)
+		r.must(err)
+		r.succeeds(f.WriteAt(within(callTimeout), first, 0))
+		r.must(f.Sync(within(callTimeout)))
+		own, foreign := m.mapOpen(f, "own"), m.mapFile("foreign")
+		own(first)
+		foreign(first)
+		s.put("foreign", second)
+		for election := range 2 {
+			s.replaceLeader()
+			time.Sleep(4 * time.Second)
+			if a, b := own(first), foreign(second); a > 0 || b > 0 && election > 0 {
+				r.violated("after election %d, %d shards of the own file were fetched, and %d of the other", election, a, b)
+			}
+		}
+	})
 }
 
 func TestIdleLeasesAreReturned(t *testing.T) {
