@@ -306,18 +306,26 @@ var longerSteps = map[string]int{
 
 func TestLargestCommandsAreBounded(t *testing.T) {
 	testkit.Slow(t)
+	checkLargestCommands(t, false, maxStepRows)
+}
+
+func TestLargestCommandsAreBoundedWithAllFeatures(t *testing.T) {
+	testkit.Long(t)
+	testkit.Exhaustive(t)
+	checkLargestCommands(t, true, maxFeatureStepRows)
+}
+
+func checkLargestCommands(t *testing.T, features bool, limit int) {
 	for name, prepare := range allLargestCommands() {
-		for features, limit := range map[bool]int{false: maxStepRows, true: maxFeatureStepRows} {
-			t.Run(fmt.Sprintf("%s/features=%t", name, features), func(t *testing.T) {
-				w, kind := measureLargest(t, prepare, features)
-				if want, _, _ := strings.Cut(name, "/"); kind.String() != want {
-					t.Fatalf("the command is %v", kind)
-				}
-				if limit := max(limit, longerSteps[name]); w.mostRows > limit {
-					t.Errorf("a step takes %d rows, want at most %d", w.mostRows, limit)
-				}
-			})
-		}
+		t.Run(name, func(t *testing.T) {
+			w, kind := measureLargest(t, prepare, features)
+			if want, _, _ := strings.Cut(name, "/"); kind.String() != want {
+				t.Fatalf("the command is %v", kind)
+			}
+			if limit := max(limit, longerSteps[name]); w.mostRows > limit {
+				t.Errorf("a step takes %d rows, want at most %d", w.mostRows, limit)
+			}
+		})
 	}
 }
 

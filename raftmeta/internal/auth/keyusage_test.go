@@ -33,7 +33,7 @@ func parkStripes(log *controltest.Log, n uint64) (backup uint64) {
 	log.MustCommit(cfs.Op{Kind: cfs.OpSetBackup, Index: backup, Flags: uint32(cfs.BackupComplete)})
 	log.Do(cfs.Op{Kind: cfs.OpSetAttr, Ino: file, Mask: cfs.SetSize})
 	log.MustCommit(cfs.Op{Kind: cfs.OpExpireSession, Sess: log.Session()})
-	log.MustCommit(cfs.Op{Kind: cfs.OpReap}, cfs.Op{Kind: cfs.OpReap})
+	log.ReapAll()
 	return backup
 }
 

@@ -128,7 +128,7 @@ func TestConversionWatchSyncsOnceAtTheEnd(t *testing.T) {
 		log.MustCommit(op)
 		wantSyncs("at the start", 0)
 		wantSyncs("during the walk", 0)
-		log.MustCommit(cfs.Op{Kind: cfs.OpReap}, cfs.Op{Kind: cfs.OpReap}, cfs.Op{Kind: cfs.OpReap})
+		log.ReapAll()
 		wantSyncs("at the end", 1)
 		wantSyncs("after the end", 0)
 	}

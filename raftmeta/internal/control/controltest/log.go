@@ -57,6 +57,21 @@ func (l *Log) MustCommit(ops ...cfs.Op) {
 	}
 }
 
+// ReapAll commits cfs.OpReap until no work is queued.
+func (l *Log) ReapAll() {
+	l.t.Helper()
+	for {
+		usage, err := control.Read(l, fsm.ReadUsage)
+		if err != nil {
+			l.t.Fatal(err)
+		}
+		if !usage.Reapable {
+			return
+		}
+		l.MustCommit(cfs.Op{Kind: cfs.OpReap})
+	}
+}
+
 // Session returns the session of Do, and opens it on the first call.
 func (l *Log) Session() cfs.SessionID {
 	l.t.Helper()
