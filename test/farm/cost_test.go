@@ -28,12 +28,17 @@ func (f *farm) traffic(n *node.Node) float64 { return f.metric(n, "claudefs_wire
 func (f *farm) metric(n *node.Node, name string) (sum float64) {
 	families, err := n.Registerer().(prometheus.Gatherer).Gather()
 	f.must(err)
+	found := false
 	for _, family := range families {
 		for _, m := range family.Metric {
 			if family.GetName() == name {
 				sum += m.GetCounter().GetValue() + m.GetGauge().GetValue()
+				found = true
 			}
 		}
+	}
+	if !found {
+		f.t.Fatalf("the server has no metric %s", name)
 	}
 	return sum
 }
@@ -94,8 +99,8 @@ func (f *farm) checkSteps(scenario string) {
 			longest = max(longest, f.metric(f.node(s), name))
 		}
 		f.t.Logf("%s: %s is %.0f", scenario, name, longest)
-		if longest == 0 || longest > limit {
-			f.t.Errorf("%s: %s is %.0f, want 1 to %.0f", scenario, name, longest, limit)
+		if longest > limit {
+			f.t.Errorf("%s: %s is %.0f, want at most %.0f", scenario, name, longest, limit)
 		}
 	}
 }
