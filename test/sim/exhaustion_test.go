@@ -213,7 +213,12 @@ func (a *spaceAudit) check(d demand, call func() error) error {
 	if kind != cfs.NoSpace && kind != cfs.QuotaExceeded {
 		return err
 	}
-	a.sample(c) // A leader that has just been elected may have refused the call.
+	// A leader that has just been elected may have refused the call. It has no Leadership to sample
+	// until it has applied its first entry.
+	for refused := time.Now(); a.leadership() == nil && time.Since(refused) < leaderPoll; {
+		time.Sleep(time.Millisecond)
+	}
+	a.sample(c)
 	allowed, wrong := a.judge(c, kind)
 	if wrong != nil {
 		a.violated("site %s: %s of inode %d failed after %v with %q, but %v", a.site.name, c.call, c.ino, time.Since(c.began), err, wrong)
