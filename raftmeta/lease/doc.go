@@ -9,10 +9,9 @@
 // behind a name, all names of a directory; and with any name, that it may know names of that directory. They live in the leader's memory alone. All of
 // a session's leases lapse together, LeaseTime after the arrival of its last heartbeat
 // that was confirmed. The session has a lease epoch, unique across leaders. A new epoch
-// voids the session's leases: it is given where they lapsed while somebody waited, and
-// where the session does not answer recalls though it goes on beating. In that case the old
-// leases count until they lapse, or until the session uses the new epoch, which says that
-// it has dropped them.
+// voids the session's leases. The leader starts one if they expire during a recall, or if the
+// session sends heartbeats but does not answer recalls. In the second case the old leases count
+// until they expire, or until the session shows that it has dropped them by using the new epoch.
 //
 // A change begins with its keys: from then until its end nobody gets a lease of them, and
 // the leases of other sessions are recalled. It has leave when all are given back or have
