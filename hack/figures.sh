@@ -98,6 +98,8 @@ add_juicefs() {
     daemon juicefs mount --cache-size 0 --no-usage-report --no-syslog --no-agent "$meta"
 }
 
+has_space() { (($(stat -f -c %a "$1") > 0)); }
+
 add_moosefs() {
   # MooseFS rejects loopback addresses, so this namespace gets one from the documentation range.
   local address=192.0.2.1 dir=$work/moosefs/master version i
@@ -123,6 +125,8 @@ add_moosefs() {
   quietly mfssetgoal 2 "$dir"
   quietly mfssettrashtime 0 "$dir"
   await dd if=/dev/zero of="$dir/ready" count=1 conv=fsync
+  # The master accepts writes before it reports any free space, which cfs-perf checks first.
+  await has_space "$dir"
 }
 
 add_claudefs cfs on "ClaudeFS: default settings, with TLS; three voters and 4+2, from \`cfs demo up ${devices[*]}\`"
