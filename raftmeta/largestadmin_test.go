@@ -7,6 +7,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/topology"
 )
 
 // tableRows is the size of the tables of credentials and policies in these cases. An insertion
@@ -29,7 +30,7 @@ var largestAdminCommands = map[string]func(w *workbench) []cfs.Op{
 			op.Groups[i].Writable = false
 		}
 		w.do(op)
-		return []cfs.Op{{Kind: cfs.OpDropGroups, Groups: w.clusterMap().Groups}}
+		return []cfs.Op{{Kind: cfs.OpDropGroups, Groups: w.clusterMap().Groups[:topology.MaxDroppedGroups]}}
 	},
 	"remove_node": func(w *workbench) []cfs.Op {
 		w.addNodes(100, 12)

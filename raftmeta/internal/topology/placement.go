@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -106,13 +107,17 @@ func (s *Service) planGroups(ctx context.Context, usage placement.Usage) error {
 	return nil
 }
 
+// MaxDroppedGroups bounds the groups that one command removes. Each costs a seek in the stripes.
+const MaxDroppedGroups = 1 << 10
+
 // dropGroups removes groups that have become empty. The state machine checks that they still are.
 func (s *Service) dropGroups(ctx context.Context, usage placement.Usage) error {
-	drop := placement.DroppableGroups(s.log.Map(), usage)
-	if len(drop) == 0 {
-		return nil
+	for drop := range slices.Chunk(placement.DroppableGroups(s.log.Map(), usage), MaxDroppedGroups) {
+		if err := control.Commit(ctx, s.log, cfs.Op{Kind: cfs.OpDropGroups, Groups: drop}); err != nil {
+			return err
+		}
 	}
-	return control.Commit(ctx, s.log, cfs.Op{Kind: cfs.OpDropGroups, Groups: drop})
+	return nil
 }
 
 // filled returns the progress of each filling slot, from the last heartbeat of its node.

@@ -42,6 +42,7 @@ func (c *checker) cluster() {
 			c.fault("invalid device record %x", k)
 		}
 	})
+	rules := config.Reader{View: c.state}.GroupRules(c.level)
 	c.sized(schema.PrefixGroup, 5, func(k, v []byte) {
 		g, ok := schema.DecodePG(v)
 		if !ok || uint32(g.ID) != schema.Uint32(k[1:]) || uint64(g.ID) >= c.counters[schema.NextPG] {
@@ -49,7 +50,7 @@ func (c *checker) cluster() {
 			return
 		}
 		c.groups[g.ID] = &groupCount{geometry: g.Geometry}
-		if (config.Reader{View: c.state}).CheckGroup(g, c.level) != cfs.KindOK {
+		if rules.Check(g) != cfs.KindOK {
 			c.fault("group %+v violates the placement rule", *g)
 		}
 		if g.Key != 0 && !c.has(schema.DataKeyKey(g.Key)) {

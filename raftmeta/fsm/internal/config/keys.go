@@ -59,15 +59,6 @@ func (ed Editor) dropDataKeys() {
 	}
 }
 
-// mayEncrypt reports whether g may be created (old is nil) or may replace old, as far as keys go.
-func (ed Editor) mayEncrypt(old, g *cfs.PG) bool {
-	e := ed.encryption()
-	if old == nil {
-		return g.Key == e.Key && (g.Key == 0) == (g.Salt == [len(g.Salt)]byte{})
-	}
-	return g.Key == old.Key && g.Salt == old.Salt && (!g.Writable || old.Writable || e.MayWrite(g))
-}
-
 // DataKeys returns the data keys, oldest first.
 func (r Reader) DataKeys() (keys []cfs.DataKey) {
 	r.Scan(schema.DataKeyKey(0), []byte{schema.PrefixIdentity, schema.IdentityDataKey + 1}, func(key, val []byte) bool {

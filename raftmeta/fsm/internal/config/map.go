@@ -52,24 +52,26 @@ func (ed Editor) setGroups(op *cfs.Op) cfs.Kind {
 	if op.MapVersion != ed.Counter(schema.MapVersion) {
 		return cfs.Conflict
 	}
+	rules := ed.GroupRules(ed.Level())
+	first := ed.Counter(schema.NextPG)
+	next := first
 	for i := range op.Groups {
 		g := op.Groups[i]
-		if k := ed.CheckGroup(&g, ed.Level()); k != cfs.KindOK {
+		if k := rules.Check(&g); k != cfs.KindOK {
 			return k
 		}
 		if g.ID == 0 {
 			if slices.ContainsFunc(g.Slots, func(s cfs.Slot) bool { return s.Filling }) {
 				return cfs.Invalid // a new group has nothing to backfill
 			}
-			if !ed.checkSpread(nil, &g) || !ed.mayEncrypt(nil, &g) {
+			if !rules.checkSpread(nil, &g) || !rules.mayEncrypt(nil, &g) {
 				return cfs.Invalid
 			}
-			g.ID = cfs.PGID(ed.Counter(schema.NextPG))
-			ed.SetCounter(schema.NextPG, uint64(g.ID)+1)
-			g.Epoch = 1
+			g.ID, g.Epoch = cfs.PGID(next), 1
+			next++
 		} else {
 			old, ok := txn.Load(ed.View, schema.GroupKey(g.ID), schema.DecodePG)
-			if !ok || old.Geometry != g.Geometry || !ed.checkSpread(old, &g) || !ed.mayEncrypt(old, &g) {
+			if !ok || old.Geometry != g.Geometry || !rules.checkSpread(old, &g) || !rules.mayEncrypt(old, &g) {
 				return cfs.Invalid
 			}
 			for i := range g.Slots {
@@ -83,79 +85,11 @@ func (ed Editor) setGroups(op *cfs.Op) cfs.Kind {
 		}
 		ed.Put(schema.GroupKey(g.ID), schema.EncodePG(&g))
 	}
+	if next != first {
+		ed.SetCounter(schema.NextPG, next)
+	}
 	ed.ChangeMap()
 	return cfs.KindOK
-}
-
-// keepsData reports whether a slot's change keeps track of its shards: it starts a backfill from
-// the device that has them, or returns to that device.
-func keepsData(old, now cfs.Slot) bool {
-	has := old.Device
-	if old.Filling {
-		has = old.Source
-	}
-	return now == old || now.Filling && now.Source == has || now == cfs.Slot{Device: has}
-}
-
-// CheckGroup enforces the placement rule. A filling slot counts for its source too, which still has
-// the shards.
-//
-// Below cfs.LevelLayouts a device has at most one slot and a node at most M. From that level on a
-// device may have M slots, and checkSpread limits the slots of a node.
-func (r Reader) CheckGroup(g *cfs.PG, level cfs.Level) cfs.Kind {
-	layouts, parity := level >= cfs.LevelLayouts, int(g.Geometry.M)
-	if g.Geometry.K == 0 || g.Geometry.Total() > schema.MaxSlots || len(g.Slots) != g.Geometry.Total() {
-		return cfs.Invalid
-	}
-	if parity == 0 && (!layouts || g.Geometry != cfs.Geo1p0) {
-		return cfs.Invalid
-	}
-	perDevice := 1
-	if layouts {
-		perDevice = max(parity, 1)
-	} else if perNode, _ := g.Crowding(); perNode > parity {
-		return cfs.Invalid
-	}
-	for _, s := range g.Slots {
-		if s.Filling != (s.Source != 0) || s.Source == s.Device || s.Filling && g.Writable {
-			return cfs.Invalid
-		}
-		for _, d := range [...]cfs.DeviceID{s.Device, s.Source} {
-			if _, ok := r.Get(schema.DeviceKey(d)); d != 0 && (!ok || slotsUsing(g.Slots, d) > perDevice) {
-				return cfs.Invalid
-			}
-		}
-	}
-	return cfs.KindOK
-}
-
-// slotsUsing counts the slots that are on a device or are being filled from it.
-func slotsUsing(slots []cfs.Slot, id cfs.DeviceID) (n int) {
-	for _, s := range slots {
-		if s.Device == id || s.Source == id {
-			n++
-		}
-	}
-	return n
-}
-
-// checkSpread reports whether g may be created (old is nil) or may replace old. A new group must
-// satisfy the minimum redundancy, and a group that survives a node must go on doing so.
-func (ed Editor) checkSpread(old, g *cfs.PG) bool {
-	p := g.Protection()
-	if old != nil {
-		return p.Nodes > 0 || old.Protection().Nodes == 0
-	}
-	switch ed.settings().Redundancy {
-	case cfs.RedundancyTwoDevices:
-		_, perDevice := g.Crowding()
-		return p.Nodes > 0 && perDevice == 1
-	case cfs.RedundancyNode:
-		return p.Nodes > 0
-	case cfs.RedundancyDevice:
-		return p.Devices > 0
-	}
-	return true
 }
 
 // fillDone completes the backfill of a slot.
