@@ -186,9 +186,9 @@ func (r *run) commitBatch() error {
 }
 
 // applyTo applies entries to b, for a replica that is not running.
-func (l *loop) applyTo(b kv.Batch, entries []*pb.Entry, eff *effects) error {
+func (l *loop) applyTo(b kv.Batch, entries []*pb.Entry) error {
 	for _, e := range entries {
-		if err := l.applyEntry(b, e, nil, eff); err != nil {
+		if err := l.applyEntry(b, e, nil, &effects{}); err != nil {
 			return err
 		}
 	}

@@ -161,7 +161,7 @@ func (n *Node) applyWholeLog() error {
 		if err != nil {
 			return err
 		}
-		err = n.updateInSteps(func(b kv.Batch) error { return l.applyTo(b, entries, &effects{}) })
+		err = n.updateInSteps(func(b kv.Batch) error { return l.applyTo(b, entries) })
 		if err != nil {
 			return err
 		}
