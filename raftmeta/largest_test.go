@@ -300,8 +300,6 @@ const (
 // heartbeats go on during them.
 var longerSteps = map[string]int{
 	"write/over fragments": 112 << 10, // A crash must not leave half of a commit.
-	"set_groups":           112 << 10, // These are all groups of a new farm, and most rows are cached.
-	"drop_groups":          24 << 10,
 }
 
 func TestLargestCommandsAreBounded(t *testing.T) {
@@ -361,5 +359,24 @@ func BenchmarkLargestCommand(b *testing.B) {
 				b.ReportMetric(float64(rows), "rows/op")
 			})
 		}
+	}
+}
+
+func TestTruncationDoesNotWaitForRemovals(t *testing.T) {
+	w := newWorkbench(t, cfs.LevelContainment)
+	truncated := w.files(3, 2*fsm.MaxReplaced)[2]
+	w.do(w.onNames(2, cfs.Op{Kind: cfs.OpUnlink})...)
+	w.do(cfs.Op{Kind: cfs.OpSetAttr, Ino: truncated, Mask: cfs.SetSize, Attr: cfs.Attr{Size: benchStripe}})
+	freed := func(r fsm.Reader) (bool, error) {
+		attr, err := fsm.Inode(r, truncated)
+		return attr.Blocks*512 <= benchStripe, err
+	}
+	const want = 2 * fsm.MaxReplaced / 256 // commands for its own extents
+	reaps := 0
+	for ; reaps <= want && !readBench(w, freed); reaps++ {
+		w.do(cfs.Op{Kind: cfs.OpReap})
+	}
+	if reaps != want {
+		t.Errorf("freeing the blocks took %d commands or more, want %d", reaps, want)
 	}
 }

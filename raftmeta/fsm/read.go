@@ -296,7 +296,7 @@ func ReadUsage(r Reader) (Usage, error) {
 	u := Usage{InlineBytes: t.Counter(schema.InlineBytes), RawBytes: t.Counter(schema.RawBytes), Inodes: t.Counter(schema.Inodes), Sessions: t.Counter(schema.Sessions)}
 	u.InlineFull = u.InlineBytes > t.config().InlineLimit()/8*7
 	u.Reapable = t.config().Upgrading() || t.journalTrimmable() || t.Counter(schema.Relabelling) != 0 || t.outboxTrims()
-	for _, queue := range [...][]byte{{schema.PrefixQueue}, {schema.PrefixEnded}, {schema.PrefixLockQueue}, {schema.PrefixOwnerQueue}, {schema.PrefixSnapshot, schema.SnapshotDeleted}, {schema.PrefixBackup, schema.BackupDropped}, schema.SweepKey()} {
+	for _, queue := range [...][]byte{{schema.PrefixQueue}, {schema.PrefixCutQueue}, {schema.PrefixEnded}, {schema.PrefixLockQueue}, {schema.PrefixOwnerQueue}, {schema.PrefixSnapshot, schema.SnapshotDeleted}, {schema.PrefixBackup, schema.BackupDropped}, schema.SweepKey()} {
 		u.Reapable = u.Reapable || t.AnyKey(queue)
 	}
 	return u, t.Err()

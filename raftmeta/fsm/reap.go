@@ -109,6 +109,7 @@ func (t *tx) dropRows(i cfs.Ino, m uint32, limit int) bool {
 func (t *tx) reap() cfs.Kind {
 	t.reaped += t.journal.trim(t.reapable() / 2)
 	t.locks.reap()
+	t.finishTruncations()
 	t.indexEntries()
 	t.linkEntries()
 	t.relabelNext()
@@ -145,6 +146,26 @@ func (t *tx) reap() cfs.Kind {
 		t.del(k)
 	}
 	return cfs.KindOK
+}
+
+// finishTruncations heals the files that are cut. They go ahead of removed files and snapshots,
+// because a user is waiting: the dead rows count against the quota, and block a further truncation.
+func (t *tx) finishTruncations() {
+	queue, _ := t.FirstKeys([]byte{schema.PrefixCutQueue}, []byte{schema.PrefixCutQueue + 1}, reapLooks)
+	for _, k := range queue {
+		if len(k) != len(schema.CutQueueKey(0)) {
+			t.Corrupt(k)
+			return
+		}
+		// The file may have been emptied or removed since it was queued.
+		if n, ok := t.inode(schema.InoAt(k, 1)); ok && n.Cut > 0 {
+			if !t.heal(n) {
+				return
+			}
+			t.del(schema.MapKey(schema.PrefixQueue, n.Ino, n.Map))
+		}
+		t.del(k)
+	}
 }
 
 // reapMap works off a place in the queue of maps, and says whether it is done.
@@ -186,6 +207,9 @@ func (t *tx) sever(n *schema.Inode, size uint64) cfs.Kind {
 		}
 	}
 	t.queueMap(n.Ino, n.Map)
+	if t.features().contained {
+		t.set(schema.CutQueueKey(n.Ino), []byte{schema.RecordVersion})
+	}
 	return cfs.KindOK
 }
 

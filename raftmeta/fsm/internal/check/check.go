@@ -163,6 +163,7 @@ func (c *checker) dependents() {
 			c.digest(last)
 		}
 	})
+	c.sized(schema.PrefixCutQueue, 9, func(_, _ []byte) {}) // A row may outlive its file's cut.
 	c.sized(schema.PrefixEnded, 9, func(k, _ []byte) {
 		if schema.Uint64(k[1:]) >= c.counters[schema.NextSession] {
 			c.fault("session %d is marked as ended but was never opened", schema.Uint64(k[1:]))

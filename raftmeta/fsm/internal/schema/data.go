@@ -16,6 +16,9 @@ func MapKey(p byte, i cfs.Ino, m uint32) []byte {
 	return binary.BigEndian.AppendUint32(Key(p, uint64(i)), m)
 }
 
+// CutQueueKey returns the key of a file whose large truncation is not finished.
+func CutQueueKey(i cfs.Ino) []byte { return Key(PrefixCutQueue, uint64(i)) }
+
 // ExtentKeyBytes is the length of an ExtentKey.
 const ExtentKeyBytes = 1 + 8 + 4 + 8
 

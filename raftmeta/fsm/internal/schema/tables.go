@@ -57,6 +57,7 @@ const (
 	PrefixWalk         = 'w' // directory: its entries await relabelling
 	PrefixXattrVersion = 'x' // inode, name
 	PrefixImageIndex   = 'y' // snapshot, key: index of PrefixImage
+	PrefixCutQueue     = 'z' // inode: its truncation goes ahead of the rest of PrefixQueue
 )
 
 type table struct {
@@ -114,6 +115,7 @@ var tables = [256]table{
 	PrefixWalk:         {cfs.LevelVolumes, false, value(DecodeBytes)},
 	PrefixXattrVersion: {cfs.LevelReplication, false, value(DecodeVersion)},
 	PrefixImageIndex:   {cfs.LevelVolumes, false, empty},
+	PrefixCutQueue:     {cfs.LevelContainment, false, empty},
 }
 
 // Known reports whether a table has the prefix.
