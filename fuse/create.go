@@ -34,6 +34,9 @@ func (fs *fileSystem) Create(cancel <-chan struct{}, in *gofuse.CreateIn, name s
 	r.unclaimed = in.Flags&syscall.O_EXCL == 0
 	for try := 0; ; try++ {
 		a, err := fs.namespace.Create(r, maker(&in.InHeader, in.Umask), k.dir, name, in.Mode&cfs.ModePerm|cfs.ModeRegular, 0, "", true)
+		// If the thread has lost another race just before, an ESTALE for this one must not be taken for
+		// the second of a call in a removed directory.
+		r.nodeExists = cfs.KindOf(err) == cfs.Exists
 		switch {
 		case err == nil:
 			return r.end(fs.openCreated(r, k, fs.inodes.OpenNew(a, int(openFlags(in.Flags))), &a, in.Flags, out))

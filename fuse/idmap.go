@@ -45,7 +45,7 @@ func (s *shownOwners) check(r *request, owner uint32) error {
 	if shown, known := s.table.get(r.node); !known || shown == uint64(owner) {
 		return nil
 	}
-	r.node = 0 // It has not been removed, so retries.stale must not answer ENOENT.
+	r.nodeExists = true
 	return cfs.Errorf("check the owner", cfs.Stale, "the kernel has used an old owner")
 }
 

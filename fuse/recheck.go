@@ -149,7 +149,7 @@ func (c *rechecker) checkPath(r *request, want uint32, other cfs.Ino) error {
 		return nil
 	}
 	c.update(r.pid, func(t *caller) { t.retried = this })
-	r.node = 0 // It has not been removed, so retries.stale must not answer ENOENT.
+	r.nodeExists = true
 	return cfs.Errorf("check permissions", cfs.Stale, "the kernel may have used an old mode or owner")
 }
 

@@ -59,6 +59,8 @@ type request struct {
 	standIn standInTag
 	// origin is set for a write or truncation through a descriptor.
 	origin client.Origin
+	// nodeExists is set if ESTALE only asks the kernel to resolve the path again.
+	nodeExists bool
 	// unclaimed is set for a create without O_EXCL.
 	unclaimed bool
 	// interrupt is closed by go-fuse when the kernel sends INTERRUPT. It is nil if the kernel acts
@@ -103,7 +105,7 @@ func (fs *fileSystem) begin(o op, interrupt <-chan struct{}, h *gofuse.InHeader)
 
 // end counts the answer and gives it as the kernel wants it.
 func (r *request) end(err error) gofuse.Status {
-	if r.standIn != 0 && r.node != 0 {
+	if r.standIn != 0 && r.node != 0 && !r.nodeExists {
 		r.forgetOriginal(r.node)
 	}
 	r.mu.Lock()
@@ -120,7 +122,11 @@ func (r *request) end(err error) gofuse.Status {
 	}
 	if errno == syscall.ESTALE {
 		r.fs.rechecker.restart(r)
-		errno = r.fs.retries.stale(r.pid, r.node)
+		removed := r.node
+		if r.nodeExists {
+			removed = 0
+		}
+		errno = r.fs.retries.stale(r.pid, removed)
 	}
 	took := time.Since(r.start)
 	r.fs.metrics.record(r.op, took, errno)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"os/exec"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -138,4 +139,25 @@ func TestPathsInARemovedDirectory(t *testing.T) {
 	wantErrno(t, "stat", unix.Fstatat(fd, "x", new(unix.Stat_t), 0), unix.ENOENT)
 	wantErrno(t, "unlink", unix.Unlinkat(fd, "x", 0), unix.ENOENT)
 	wantErrno(t, "mkdir", unix.Mkdirat(fd, "x", 0o755), unix.ENOENT)
+}
+
+func TestCreateLosesRacesForSeveralNames(t *testing.T) {
+	r, dir := newRival(t)
+	check(t, os.Mkdir(dir, 0o777))
+	var st unix.Stat_t
+	check(t, unix.Stat(dir, &st))
+	runtime.LockOSThread() // The daemon tracks retries by thread.
+	defer runtime.UnlockOSThread()
+	for _, name := range []string{"lock", "log", "settings"} {
+		r.before("create", func(string) {
+			if _, err := r.m.Create(t.Context(), cfs.Cred{}, cfs.Ino(st.Ino), name, cfs.ModeRegular|0o666, 0, "", true); err != nil {
+				t.Error(err)
+			}
+		})
+		fd, err := unix.Open(dir+"/"+name, unix.O_WRONLY|unix.O_CREAT, 0o666)
+		if err != nil {
+			t.Fatalf("open %s: %v", name, err)
+		}
+		check(t, unix.Close(fd))
+	}
 }
