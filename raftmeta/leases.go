@@ -451,7 +451,7 @@ func (ch *change) endLocked(reply *cfs.Reply, index uint64) {
 	l := ch.l
 	if reply != nil && reply.Kind == cfs.KindOK && reply.Index == index { // not of an earlier try
 		var some [8]cfs.Ino
-		inodes, ok := changedInodes(some[:0], ch.cmd.Session, reply)
+		inodes, ok := changedInodes(some[:0], ch.cmd, reply)
 		reply.Leased = ok && !slices.ContainsFunc(ch.cmd.Ops, isMerge) && l.t.Earn(&ch.Change, inodes, l.now())
 		for i := range ch.cmd.Ops {
 			switch op := &ch.cmd.Ops[i]; {
@@ -480,21 +480,34 @@ func (ch *change) endLocked(reply *cfs.Reply, index uint64) {
 	l.t.End(&ch.Change)
 }
 
-// changedInodes are those whose attributes a reply has; false where another owns one.
-func changedInodes(out []cfs.Ino, id cfs.SessionID, r *cfs.Reply) ([]cfs.Ino, bool) {
+// changedInodes appends the inodes whose attributes the client caches from a leased reply. It
+// returns false if another session has the exclusive lease of one.
+func changedInodes(out []cfs.Ino, c *cfs.Command, r *cfs.Reply) ([]cfs.Ino, bool) {
 	for i := range r.Results {
 		res := &r.Results[i]
 		for _, a := range [...]*cfs.Attr{&res.Attr, &res.Dir, &res.NewDir} {
-			if a.Ino == 0 || a.Nlink == 0 {
+			// An orphan needs the lease too, because another client that has it open can still write.
+			if a.Ino == 0 || a.Nlink == 0 && endsOrphan(&c.Ops[i]) {
 				continue
 			}
-			if a.Owner != 0 && a.Owner != id {
+			if a.Owner != 0 && a.Owner != c.Session {
 				return nil, false
 			}
 			out = append(out, a.Ino)
 		}
 	}
 	return out, true
+}
+
+// endsOrphan reports whether the client is done with an inode that op leaves without a name.
+func endsOrphan(op *cfs.Op) bool {
+	switch op.Kind {
+	case cfs.OpUnlink, cfs.OpRename:
+		return !op.Hold && len(op.Holds) == 0
+	case cfs.OpRmdir, cfs.OpRelease:
+		return true
+	}
+	return false
 }
 
 // changeKeys appends the lease keys that a command names. If look is true, the command also recalls
