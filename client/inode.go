@@ -173,6 +173,7 @@ func (n *inode) rightsLocked() coherence.Rights {
 		Active:      n.isActiveLocked(), NoData: n.attr.Blocks == 0,
 		ReadOnly: m.Settings.ReadOnly || n.grantRefusesLocked(),
 		Syncing:  c.syncing.isSet(), CannotStore: c.stripes.CannotStore(), MetadataFull: c.sessions.MetadataFull.Load(),
+		Closing: c.ending.Load(),
 	}
 	if now < st.ReadUntil {
 		cond.Epoch = st.Epoch

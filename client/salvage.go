@@ -206,9 +206,9 @@ func (p *pathFinder) path(ctx context.Context, i cfs.Ino) (path string) {
 }
 
 // salvageRefused saves a write that the application has seen succeed, if it was refused because it
-// is older than another client's. WritesLost reports it from then on.
+// is older than another client's, or follows the last flush. WritesLost reports it from then on.
 func (n *inode) salvageRefused(from Origin, data []byte, off uint64, err error) {
-	if !from.Deferred || !errors.Is(err, cfs.NoSession) && !errors.Is(err, cfs.Superseded) {
+	if !from.Deferred || !errors.Is(err, cfs.NoSession) && !errors.Is(err, cfs.Superseded) && !errors.Is(err, errClosing) {
 		return
 	}
 	n.mu.Lock()

@@ -11,6 +11,8 @@ import (
 	"github.com/claudefs/claudefs/client/internal/stripeio"
 )
 
+var errClosing = cfs.Errorf("write", cfs.IO, "the client is shutting down")
+
 // write adds bytes at a spot. It returns once they are in memory and have space reserved.
 func (n *inode) write(ctx context.Context, p []byte, at *spot) (int, error) {
 	if at.atEnd && !at.ranged {
@@ -129,6 +131,9 @@ func (n *inode) gapLocked(at *spot) uint64 {
 
 func (n *inode) fillLocked(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (took int, lacks shortage, err error) {
 	d, sess, limit := &n.dirty, n.c.sessions.Current(), l.StripeBytes()
+	if n.c.ending.Load() {
+		return 0, lacks, errClosing
+	}
 	if err := n.fencedLocked(at.from, sess); err != nil {
 		return 0, lacks, err
 	}

@@ -66,7 +66,6 @@ func fullestInodes(all []*inode, keep int) (seal []*inode) {
 // flushAll commits everything, and returns the first error. If leave is set, it also returns all
 // exclusive leases.
 func (c *Client) flushAll(ctx context.Context, leave bool) error {
-	c.ending.Store(leave)
 	all := c.inodes.all()
 	for i := range all {
 		all[i] = c.open(all[i].ino) // It keeps its error for this caller. The entry may be a new one.

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -152,6 +153,42 @@ func TestTerminatedInUse(t *testing.T) {
 			}
 			posixcheck.SameBytes(t, "written", other.Point+written, data)
 			posixcheck.SameBytes(t, "stored", other.Point+mapped, data)
+		})
+	}
+}
+
+// writeUntilError writes numbered files below a directory's descriptor, and counts those that it
+// has closed. Unlike a path, the descriptor still works when the mount has been detached.
+func writeUntilError(dir int, data []byte, closed *atomic.Int32) {
+	for os.WriteFile(fmt.Sprintf("/proc/self/fd/%d/%d", dir, closed.Load()), data, 0o644) == nil {
+		closed.Add(1)
+		time.Sleep(time.Millisecond)
+	}
+}
+
+func TestTerminatedWhileFilesAreClosed(t *testing.T) {
+	c := harness.Start(t, nil)
+	other, data := harness.Mount(t, c, "other"), posixcheck.Content(1, 30_000)
+	for name, args := range map[string][]string{
+		"default": nil, "dev": {harness.OverDev}, "passthrough": {"--write-passthrough", "--cache-dir", harness.CacheDir(c, "here")},
+	} {
+		t.Run(name, func(t *testing.T) {
+			point, daemon := harness.MountDaemon(t, c.Addrs(), args...)
+			must(t, os.Mkdir(point+"/"+name, 0o755))
+			dir, failed := posixcheck.DirFD(t, point+"/"+name), make(chan struct{})
+			var closed atomic.Int32
+			go func() {
+				defer close(failed)
+				writeUntilError(dir, data, &closed)
+			}()
+			testkit.Eventually(t, "the job writes", func() bool { return closed.Load() > 10 })
+			if state := endBy(t, daemon, unix.SIGTERM); !state.Success() {
+				t.Errorf("the daemon ends with %v", state)
+			}
+			<-failed
+			for i := range closed.Load() {
+				posixcheck.SameBytes(t, "a closed file", fmt.Sprint(other.Point, "/", name, "/", i), data)
+			}
 		})
 	}
 }

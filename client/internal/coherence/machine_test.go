@@ -115,7 +115,7 @@ func (s *script) rights(has func(string) bool) string {
 		Session: 1, SessionValid: !has("expired"), StillAlone: !has("recalled"), RangeLeases: !has("no-ranges"),
 		HeartbeatsLate: has("late"), OutcomeUnknown: has("outcome-unknown"), Strict: has("strict"), ReadOnly: has("read-only"),
 		Syncing: has("syncing"), CannotStore: has("cannot-store"), MetadataFull: has("metadata-full"),
-		LockLeases: true, Epoch: 1, Active: has("active"), NoData: has("no-data"),
+		LockLeases: true, Epoch: 1, Active: has("active"), NoData: has("no-data"), Closing: has("closing"),
 	}
 	if has("new-epoch") {
 		c.Epoch = 2

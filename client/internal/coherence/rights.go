@@ -60,10 +60,17 @@ type Conditions struct {
 	Syncing      bool // a snapshot or backup is about to be taken
 	CannotStore  bool // devices are full, or too few are up
 	MetadataFull bool // the leader refuses new names, and soon any commit
+	Closing      bool // the client has begun its last flush
 }
 
 // Rights returns what the client may do now.
 func (m *Machine) Rights(c *Conditions) Rights {
+	// Nothing would commit a change that is buffered behind the last flush.
+	const buffering = BufferAttrs | BufferNames | BufferClose | CloseBeforeName
+	return m.leaseRights(c) &^ when(c.Closing, buffering)
+}
+
+func (m *Machine) leaseRights(c *Conditions) Rights {
 	// No later call reports on a close, so it must wait for a commit that may fail.
 	r := when(!c.HeartbeatsLate && !c.ReadOnly, CloseBeforeName)
 	if c.LockLeases && c.SessionValid {
