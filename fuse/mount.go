@@ -269,6 +269,10 @@ func (s *Server) kernelConfig(cfg Config) kernel.Config {
 	}
 	if s.skipsOpens(&cfg) {
 		options.DisabledCapabilities = capLocks
+	} else if cfg.Root.IsSnapshot() {
+		// The client grants every lock in a snapshot, so the kernel must handle flock(2) by itself.
+		// fcntl locks cannot conflict there, because a write lock needs a writable descriptor.
+		options.DisabledCapabilities = gofuse.CAP_FLOCK_LOCKS
 	}
 	return kernel.Config{
 		Options: options, Root: cfg.Root, RequestBytes: cfg.RequestBytes, Logger: s.log,

@@ -70,11 +70,19 @@ func checkHandleCalls(t *testing.T, m *cluster.Mount) {
 	if _, err := os.OpenFile(m.Point+"/sparse", os.O_WRONLY, 0); !errors.Is(err, unix.EROFS) {
 		t.Errorf("an open for writing: %v", err)
 	}
-	f, other := posixcheck.Open(t, m.Point+"/sparse", unix.O_RDONLY, 0), posixcheck.Open(t, m.Point+"/sparse", unix.O_RDONLY, 0)
+	f := posixcheck.Open(t, m.Point+"/sparse", unix.O_RDONLY, 0)
 	if hole, err := f.Seek(0, unix.SEEK_HOLE); err != nil || hole >= 9<<20 {
 		t.Errorf("the first hole is at %d: %v", hole, err)
 	}
 	must(t, f.Sync())
+	must(t, f.Close())
+	checkFlockExcludes(t, m)
+	harness.Shell(t, m.Point, "./true")
+}
+
+func checkFlockExcludes(t *testing.T, m *cluster.Mount) {
+	t.Helper()
+	f, other := posixcheck.Open(t, m.Point+"/sparse", unix.O_RDONLY, 0), posixcheck.Open(t, m.Point+"/sparse", unix.O_RDONLY, 0)
 	must(t, unix.Flock(int(f.Fd()), unix.LOCK_EX))
 	if err := unix.Flock(int(other.Fd()), unix.LOCK_EX|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) {
 		t.Errorf("a second lock: %v", err)
@@ -82,7 +90,6 @@ func checkHandleCalls(t *testing.T, m *cluster.Mount) {
 	must(t, f.Close())
 	must(t, unix.Flock(int(other.Fd()), unix.LOCK_EX))
 	must(t, other.Close())
-	harness.Shell(t, m.Point, "./true")
 }
 
 func TestMountOfASnapshot(t *testing.T) {
@@ -132,6 +139,19 @@ func TestSnapshotKeepsPassthrough(t *testing.T) {
 	harness.Remount(t, m)
 	harness.WantContent(t, m.Point+"/set/39", snapshotFile(39))
 	harness.WantOnlyPassthrough(t, m)
+	checkFlockExcludes(t, m)
+}
+
+func TestFlockExcludesOnAStreamedSnapshot(t *testing.T) {
+	if harness.InIdleChild(t) {
+		return
+	}
+	c := harness.Start(t, func(s *cluster.Spec) { s.Nodes, s.Devices = 1, 1 })
+	writeSnapshot(t, c)
+	m := harness.Mount(t, c, "stream", "--path", snapshotPath, "-o", "stream", harness.OverDev)
+	checkFlockExcludes(t, m)
+	takeOver(t, m)
+	checkFlockExcludes(t, m)
 }
 
 func TestStreamOptionBypassesThePageCache(t *testing.T) {
