@@ -91,7 +91,7 @@ func (f *File) deferAllocation(ctx context.Context, keepSize bool, size uint64) 
 
 // loadAllocation fetches the extents before a write if a truncation, fallocate or copy may have
 // changed them. If that fails, st_blocks is an estimate until the commit.
-func (n *inode) loadAllocation(ctx context.Context) {
+func (n *inode) loadAllocation(ctx context.Context, from Origin) {
 	if !n.reallocated.Swap(false) {
 		return
 	}
@@ -103,6 +103,11 @@ func (n *inode) loadAllocation(ctx context.Context) {
 	n.mu.Unlock()
 	if empty {
 		return
+	}
+	if from.Deferred { // It must not wait for the end of an outage; see File.commitStores.
+		var stop func()
+		ctx, stop = n.c.whileInContact(ctx)
+		defer stop()
 	}
 	if _, err := n.extentsAt(ctx, 0); err != nil {
 		n.c.log.Debug("failed to fetch the extents before a write", "ino", uint64(n.ino), "err", err)

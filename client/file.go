@@ -134,7 +134,7 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 	if err := f.c.paceWrite(ctx, len(p), from); err != nil {
 		return 0, err
 	}
-	if f.n.ino.IsSnapshot() || f.n.refusesChanges(ctx) && !from.Deferred {
+	if f.n.ino.IsSnapshot() || !from.Deferred && f.n.refusesChanges(ctx) {
 		return 0, cfs.E("write", cfs.ReadOnly, nil)
 	}
 	if f.c.hasQuotas() {
@@ -153,6 +153,8 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 		}
 	case f.flags&(unix.O_SYNC|unix.O_DSYNC) != 0:
 		err = f.Sync(ctx)
+	case from.Deferred && !at.tentative && !at.awaited && f.n.isRecorded():
+		err = f.commitStores(ctx)
 	case at.tentative || !at.ranged && !f.n.mayBuffer(ctx) || at.awaited || !f.n.isRecorded():
 		if err = f.n.sync(ctx); err == nil {
 			err = f.checkError(ctx, true)

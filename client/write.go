@@ -26,7 +26,7 @@ func (n *inode) write(ctx context.Context, p []byte, at *spot) (int, error) {
 		return 0, err
 	}
 	defer n.order.Release(how)
-	n.loadAllocation(ctx)
+	n.loadAllocation(ctx, at.from)
 	if at.atEnd {
 		at.off = n.size()
 	}

@@ -107,10 +107,11 @@ type procThreads struct{}
 // Exiting reports whether a thread is gone or exiting.
 func (procThreads) Exiting(tid uint32) bool { return goneOrFlagged(tid, exiting) }
 
-// Visible reports whether /proc shows the signal state of a thread.
-func (procThreads) Visible(tid uint32) bool {
-	_, err := statusOf(tid, "status")
-	return err == nil
+// Process implements fusehost.Threads.
+func (procThreads) Process(tid uint32) uint32 {
+	status, _ := statusOf(tid, "status")
+	pid, _ := strconv.ParseUint(string(statusField(status, "Tgid")), 10, 32)
+	return uint32(pid)
 }
 
 // procIsForeign reports whether /proc is missing or belongs to another PID namespace. The thread

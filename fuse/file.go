@@ -293,6 +293,7 @@ func (h *openFile) usesPages(flags uint32) bool {
 // Write writes data, which is the kernel's again when Write returns.
 func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []byte) (uint32, gofuse.Status) {
 	r := fs.begin(opWrite, cancel, &in.InHeader)
+	r.directIO = in.WriteFlags&gofuse.WRITE_LOCKOWNER != 0
 	h, err := fs.handleForWrite(r, in.Fh)
 	if err != nil {
 		if in.WriteFlags&gofuse.WRITE_CACHE != 0 {
@@ -315,8 +316,7 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 	r.origin = client.Origin{Opened: h.opened, Deferred: in.WriteFlags&gofuse.WRITE_CACHE != 0}
 	if r.origin.Deferred {
 		r.interrupt = nil // The kernel does not send the pages again.
-	}
-	if err := h.clearPrivs(r, fs, in); err != nil {
+	} else if err := h.clearPrivs(r, fs, in); err != nil { // As on a local disk, a store clears none.
 		return 0, r.end(err)
 	}
 	f, err := h.forWrite(r, fs, in.Flags&syscall.O_APPEND != 0)

@@ -10,6 +10,7 @@ import (
 // Read serves a READ. buf becomes the reply.
 func (fs *fileSystem) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.ReadResult, gofuse.Status) {
 	r := fs.begin(opRead, cancel, &in.InHeader)
+	r.directIO = isDirect(in)
 	var n int
 	var err error
 	if fs.snapshot.skipsOpens() {
@@ -96,6 +97,7 @@ func (fs *fileSystem) BeginRead(in gofuse.ReadIn, buf []byte) kernel.Read {
 		return nil
 	}
 	p.r = fs.begin(opRead, nil, &p.in.InHeader)
+	p.r.directIO = isDirect(&p.in)
 	if h := p.handle; h != nil {
 		if h.usesPages(in.Flags) {
 			fs.caches.pages.begin(h.ino)

@@ -66,6 +66,9 @@ type request struct {
 	// interrupt is closed by go-fuse when the kernel sends INTERRUPT. It is nil if the kernel acts
 	// on its own behalf, and no signal to the thread may end the request.
 	interrupt <-chan struct{}
+	// directIO is set for a read or write that bypasses the page cache. The kernel may send it in the
+	// background and wait uninterruptibly, so that no INTERRUPT reports the death of its process.
+	directIO bool
 	// anySignal gives the request up at any signal, as it is with a wait that a program
 	// may end by one: set before the request is first used as a context.
 	anySignal bool
@@ -264,6 +267,8 @@ func (r *request) wait(finished <-chan struct{}) bool {
 	timer := time.NewTimer(lostSignalAfter)
 	defer timer.Stop()
 	interrupt, signalled := r.interrupt, false
+	// An asynchronous request may outlive the thread that has submitted it, so the process is watched.
+	var process uint32
 	for pause := interruptPollFirst; ; {
 		select {
 		case <-finished:
@@ -278,21 +283,32 @@ func (r *request) wait(finished <-chan struct{}) bool {
 			r.late.Store(true)
 			return true
 		case <-interrupt:
-			interrupt, signalled = nil, r.anySignal || r.fs.threads.Visible(r.pid)
+			interrupt, signalled = nil, r.anySignal || r.fs.threads.Process(r.pid) != 0
 			if !signalled && (limit <= 0 || limit-time.Since(r.start) > r.fs.signalGrace) {
 				limit, expired = r.fs.signalGrace, timeout.C
 				timeout.Reset(limit)
 			}
 		case <-timer.C:
-			signalled = signalled || r.fs.uring && r.interrupt != nil && pending(r.pid)
+			signalled = signalled || process == 0 && r.fs.uring && r.interrupt != nil && pending(r.pid)
+			if r.directIO && process == 0 {
+				process = r.fs.threads.Process(r.pid)
+			}
 		}
-		if !signalled {
-			continue
-		}
-		if r.anySignal || r.fs.threads.Dying(r.pid) {
+		switch {
+		case signalled && (r.anySignal || r.fs.threads.Dying(r.pid)):
 			return true
+		case process != 0 && (r.fs.isKilled(r.pid) || r.fs.isKilled(process)):
+			return true
+		case !signalled && process == 0:
+			continue
 		}
 		timer.Reset(pause)
 		pause = min(2*pause, interruptPollMax)
 	}
+}
+
+// isKilled reports whether a signal is ending a thread that still exists. Its existence is checked
+// last, because a thread that exits normally in between would count as dying.
+func (fs *fileSystem) isKilled(tid uint32) bool {
+	return fs.threads.Dying(tid) && fs.threads.Process(tid) != 0
 }

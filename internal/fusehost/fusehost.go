@@ -6,10 +6,10 @@ import gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 // Threads describes the threads that make requests.
 type Threads interface {
-	// Visible reports whether the other methods know the thread.
-	Visible(tid uint32) bool
 	// Dying reports whether the thread is gone, or a signal is about to end it.
 	Dying(tid uint32) bool
+	// Process returns the main thread of the thread's process, or 0 if the thread is gone or hidden.
+	Process(tid uint32) uint32
 	// Exiting reports whether the thread is gone or exiting, so that it ignores errors.
 	Exiting(tid uint32) bool
 	// Unprivileged returns the thread's supplementary groups. It reports whether the thread is known

@@ -19,5 +19,9 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
+	if job := os.Getenv(victimEnv); job != "" {
+		fmt.Fprintln(os.Stderr, "victim:", runVictim(job, os.Args[1]))
+		os.Exit(1)
+	}
 	harness.Main(m)
 }

@@ -42,7 +42,7 @@ func endBy(t *testing.T, daemon *os.Process, sig unix.Signal) *os.ProcessState {
 	case state := <-ended:
 		return state
 	case <-time.After(testkit.Timeout / 2):
-		t.Fatalf("the daemon does not end:\n%s", harness.KernelStacks(daemon.Pid))
+		t.Fatalf("the process does not end:\n%s", harness.KernelStacks(daemon.Pid))
 		return nil
 	}
 }

@@ -85,8 +85,13 @@ func (k *Kernel) Settings() *gofuse.InitIn {
 // Connect implements fusehost.Kernel.
 func (k *Kernel) Connect(fs gofuse.RawFileSystem, abort func()) { k.fs, k.abort = fs, abort }
 
-// Visible implements fusehost.Threads.
-func (k *Kernel) Visible(tid uint32) bool { return tid > pidMax }
+// Process implements fusehost.Threads. Each thread is a process.
+func (k *Kernel) Process(tid uint32) uint32 {
+	if tid <= pidMax {
+		return 0
+	}
+	return tid
+}
 
 // Dying implements fusehost.Threads.
 func (k *Kernel) Dying(tid uint32) bool {
