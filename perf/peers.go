@@ -126,7 +126,20 @@ func BenchPeers(ctx context.Context, cfg PeersConfig) (rep *Report, err error) {
 	if err := b.open(ctx); err != nil {
 		return nil, err
 	}
-	return b.rep.runRounds(ctx, cfg.Rounds, b.turns(), cfg.Progress)
+	// Random writes leave work in the background, such as compaction. On a shared machine it slows
+	// whichever workload and file system come next, so these follow all rounds of the others.
+	var first, last []turn
+	for _, t := range b.turns() {
+		if t.row.Labels["op"] == RandWrite {
+			last = append(last, t)
+		} else {
+			first = append(first, t)
+		}
+	}
+	if err := interleave(ctx, cfg.Rounds, first, cfg.Progress); err != nil {
+		return nil, err
+	}
+	return b.rep.runRounds(ctx, cfg.Rounds, last, cfg.Progress)
 }
 
 // open makes our directories, and finds out what there is to work with.

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/rawdisk"
 )
 
 func TestParsePeer(t *testing.T) {
@@ -169,5 +170,24 @@ func TestDropTreeForgetsWhatWasJustWritten(t *testing.T) {
 			t.Fatalf("it is still in memory: %v", err)
 		}
 		time.Sleep(time.Millisecond)
+	}
+}
+
+func TestPeersWriteRandomlyAfterAllOtherRounds(t *testing.T) {
+	cfg := peersConfig(t, Peer{"one", t.TempDir()})
+	cfg.Rounds = 2
+	var random int
+	cfg.Progress = func(text string) {
+		if strings.Contains(text, RandWrite) {
+			random++
+		} else if random > 0 && strings.HasPrefix(text, "round") {
+			t.Errorf("%q follows random writes", text)
+		}
+	}
+	if _, err := rawdisk.FindFio(); err != nil {
+		t.Skip(err)
+	}
+	if _, err := BenchPeers(t.Context(), cfg); err != nil || random != cfg.Rounds {
+		t.Errorf("%d rounds of random writes, error %v", random, err)
 	}
 }
