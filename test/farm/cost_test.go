@@ -106,7 +106,7 @@ func (f *farm) checkSteps(scenario string) {
 }
 
 // measure runs a scenario. The CPU time comes from a profile of the whole process, so it includes
-// the simulated network and disks of the leader, but not the garbage collector's workers.
+// the simulated network and disks of the leader, but not garbage collection.
 func (f *farm) measure(p *profiler, name string, scenario func()) cost {
 	var nodes [voters]*node.Node
 	var traffic [voters]float64
@@ -132,9 +132,22 @@ func (f *farm) measure(p *profiler, name string, scenario func()) cost {
 	samples, err := profile.ParseData(data)
 	f.must(err)
 	for _, s := range samples.Sample {
-		if slices.Contains(s.Label[serverLabel], leader.String()) {
+		if slices.Contains(s.Label[serverLabel], leader.String()) && !assistsCollector(s) {
 			c.cpu += time.Duration(s.Value[1])
 		}
 	}
 	return c
+}
+
+// assistsCollector reports whether a goroutine was made to collect garbage. All servers and clients
+// share one heap, so that time depends on how close the whole farm is to heapLimit.
+func assistsCollector(s *profile.Sample) bool {
+	for _, location := range s.Location {
+		for _, line := range location.Line {
+			if name := line.Function.Name; name == "runtime.gcAssistAlloc" || name == "runtime.deductSweepCredit" {
+				return true
+			}
+		}
+	}
+	return false
 }
