@@ -3,8 +3,6 @@ package figures
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
-	"io/fs"
 	"os"
 	"strings"
 	"testing"
@@ -112,15 +110,15 @@ func TestReadRecordRejects(t *testing.T) {
 // TestPublishedTables holds the README and the manual to the record of "make figures".
 func TestPublishedTables(t *testing.T) {
 	const root = "../../../../"
-	var record *Record
 	data, err := os.ReadFile(root + "docs/reference/figures.json")
-	if err == nil {
-		record, err = ReadRecord(bytes.NewReader(data))
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil {
 		t.Fatal(err)
 	}
-	if record != nil && record.Settings.Quick {
+	record, err := ReadRecord(bytes.NewReader(data))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if record.Settings.Quick {
 		t.Error("the published record is from a --quick run")
 	}
 	for _, name := range []string{"README.md", "docs/reference/limits.md"} {
@@ -129,14 +127,7 @@ func TestPublishedTables(t *testing.T) {
 			t.Fatal(err)
 		}
 		page := string(data)
-		if _, err := sampleRecord().Update(page); err != nil {
-			t.Fatalf("%s: %v", name, err)
-		}
-		if record == nil {
-			if strings.Contains(page, " at commit `") {
-				t.Errorf("%s has generated tables, but their record is missing", name)
-			}
-		} else if got, err := record.Update(page); err != nil || got != page {
+		if got, err := record.Update(page); err != nil || got != page {
 			t.Errorf("%s differs from the record (error: %v): run cfs-perf tables docs/reference/figures.json %[1]s", name, err)
 		}
 	}
