@@ -112,6 +112,9 @@ func (s *site) failOver(how resolution) {
 	interrupted, syncing := status.Snapshot, status.Incoming.State == "syncing"
 	s.ok(standby.Admin.PromoteWith(within(callTimeout), admin.PromoteOptions{Force: syncing || interrupted != "", AutoMerge: how == autoMerge}))
 	checkpoints.check(standby.steady[0])
+	if how == setAside {
+		s.policyLoad.willSetAside(s)
+	}
 	standby.churn(dir)
 	standby.put("newer", newer)
 	former, promoted := s.treeAt("/"), standby.treeAt("/")

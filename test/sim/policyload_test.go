@@ -442,6 +442,17 @@ func (w *policyLoad) during(disaster func()) {
 	disaster()
 }
 
+// willSetAside records that a disconnected site is going to become a copy of its peer. That undoes
+// a volume whose creation the peer has not received, and so its quotas. The receiver may be nil.
+func (w *policyLoad) willSetAside(s *site) {
+	if w == nil {
+		return
+	}
+	if _, err := s.peer().Admin.Volume(within(callTimeout), limitedDir); cfs.KindOf(err) == cfs.Invalid {
+		w.policyModel.change(s, map[string]width{"quota": noLimit, "user quota": noLimit}, func() effect { return unconfirmed })
+	}
+}
+
 // churn changes policies at one stage of a disaster, and creates a grant that the other site has
 // never had. The receiver may be nil.
 func (w *policyLoad) churn(s *site) {
