@@ -39,6 +39,8 @@ func testOwnerOpensBeforeSurrender(t *testing.T) {
 	if r := a.dropAll(done); r.Kind != cfs.KindOK {
 		t.Fatalf("unlink: %v", r.Kind)
 	}
+	// The reply has given b a lease of the orphan, and b does not answer the recall of a's release.
+	opening.l.forget(b.id)
 	orphan(t, a, f)
 }
 
