@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -144,4 +145,40 @@ func testDegradedReadsFetchOnce(t *testing.T) {
 		t.Errorf("%d bytes fetched for 8 small reads", got)
 	}
 	must(t, f.Close(t.Context()))
+}
+
+// Parallel readers reach a file in any order, so read-ahead may begin in the middle of a stripe.
+func TestReorderedDegradedReadsFetchOnce(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		const piece, first, readers = 1 << 20, 300_000, 4
+		cl := newCluster(t, threeNodes).withoutHooks()
+		data := randomBytes(1, 32<<20)
+		put(t, cl.mount(t), "f", data)
+		cl.Servers[1].Kill()
+		cl.markDown(2)
+		p := make([]byte, piece)
+		for seed := range uint64(4) {
+			m := cl.mount(t)
+			client.Stripeio(m).SetHedgeDelay(time.Hour)
+			f := open(t, m, "f", unix.O_RDONLY)
+			rng := rand.New(rand.NewPCG(seed, 0))
+			var waiting []int
+			for next := first; next < len(data) || len(waiting) > 0; {
+				for ; next < len(data) && len(waiting) < readers; next += piece {
+					waiting = append(waiting, next)
+				}
+				i := rng.IntN(len(waiting)) * rng.IntN(2) // Most reads are in order.
+				off := waiting[i]
+				waiting = slices.Delete(waiting, i, i+1)
+				n, err := f.Read(t.Context(), p, uint64(off))
+				must(t, err)
+				same(t, fmt.Sprint("at ", off), p[:n], data[off:min(off+piece, len(data))])
+			}
+			if got := m.Stats().BytesFetched(); int(got) > len(data) {
+				t.Errorf("order %d: fetched %d bytes of a file of %d", seed, got, len(data))
+			}
+			must(t, f.Close(t.Context()))
+			must(t, m.Close(t.Context()))
+		}
+	})
 }

@@ -22,13 +22,18 @@ func (c *Client) ReadAhead(extents []cfs.Extent, w Window) {
 	if len(extents) == 0 {
 		return
 	}
-	to := c.batchEnd(extents, from, w)
+	to := batchEnd(extents, from, w)
 	if to <= from || !w.stream.requested.CompareAndSwap(requested, to) {
 		return
 	}
 	var parts []*cfs.Extent
 	for _, x := range overlapping(extents, from, to) {
-		if x.Kind == cfs.ExtentStripe {
+		switch {
+		case !isFragment(&x) && max(w.to-w.from, w.size) >= x.Len/degradedFraction && c.isDegraded(&x):
+			// Each part of the stripe would fetch the other shards again. That includes the part before
+			// the window, which a late parallel read may still need.
+			parts = append(parts, new(x))
+		case x.Kind == cfs.ExtentStripe:
 			parts = append(parts, new(x.Slice(max(from, x.Off), min(to, x.End()))))
 		}
 	}
@@ -53,7 +58,7 @@ func overlapping(extents []cfs.Extent, from, to uint64) []cfs.Extent {
 //
 // Whole stripes are loaded as they enter the window. Anything else waits until half of the window
 // is left to load, so that requests are large, and a batch has many fragments of each stripe.
-func (c *Client) batchEnd(extents []cfs.Extent, from uint64, w Window) uint64 {
+func batchEnd(extents []cfs.Extent, from uint64, w Window) uint64 {
 	last, half := &extents[len(extents)-1], (w.to-w.from)/2
 	switch {
 	case w.urgent:
@@ -64,8 +69,6 @@ func (c *Client) batchEnd(extents []cfs.Extent, from uint64, w Window) uint64 {
 		return from
 	case last.End() > w.to && last.Len <= half:
 		return last.Off
-	case !isFragment(last) && w.to-w.from >= last.Len/degradedFraction && c.isDegraded(last):
-		return last.End() // Each part of it would fetch the other shards again.
 	}
 	return min(w.to, last.End())
 }
