@@ -1,6 +1,7 @@
 package mapdelta
 
 import (
+	"bytes"
 	"errors"
 	"slices"
 	"sync"
@@ -10,8 +11,12 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// maxVersions bounds the versions that can be the base of a delta.
-const maxVersions = 4096
+const (
+	// maxVersions bounds the versions that can be the base of a delta.
+	maxVersions = 4096
+	// maxDeltas bounds the cached deltas. Most peers have one of a few versions.
+	maxDeltas = 32
+)
 
 // ErrStale means that the map to encode is not the newest that the Encoder has observed.
 var ErrStale = errors.New("a newer cluster map exists")
@@ -37,6 +42,16 @@ type history struct {
 
 	revoked        []string
 	revokedVersion uint64 // in which revoked last changed
+
+	deltas map[uint64]*delta // by base version; filled on demand
+}
+
+// delta is the difference between an older version and the newest. Responses share it.
+type delta struct {
+	rows   []byte // the changed groups, nodes, devices and jobs
+	groups []byte // the first part of rows
+
+	droppedGroups, droppedNodes, droppedDevices, droppedJobs []uint32
 }
 
 // Reset forgets all maps. The next one may have any version.
@@ -53,6 +68,9 @@ func (e *Encoder) Observe(m *cfs.Map) {
 	if m.Version <= e.newest {
 		return
 	}
+	if !shared(e.devices.rows, m.Devices) || !shared(e.groups.rows, m.Groups) {
+		e.checksum = checksum(m)
+	}
 	oldest := max(e.nodes.update(nodeSchema, m.Nodes, m.Version), e.devices.update(deviceSchema, m.Devices, m.Version),
 		e.jobs.update(jobSchema, m.Jobs, m.Version), e.groups.update(groupSchema, m.Groups, m.Version))
 	first, _ := slices.BinarySearch(e.versions, oldest)
@@ -60,7 +78,7 @@ func (e *Encoder) Observe(m *cfs.Map) {
 	if !slices.Equal(e.revoked, m.Revoked) {
 		e.revoked, e.revokedVersion = m.Revoked, m.Version
 	}
-	e.newest, e.checksum = m.Version, checksum(m)
+	e.newest, e.deltas = m.Version, nil
 }
 
 // Encode returns the response to a query for m, whose version must have been observed. Rows are in
@@ -80,26 +98,55 @@ func (e *Encoder) Encode(m *cfs.Map, q *wirepb.Query) (*wirepb.Map, error) {
 	if _, ok := slices.BinarySearch(e.versions, q.KnownMapVersion); ok {
 		out.BaseVersion = q.KnownMapVersion
 	}
-	rows, dropped, err := e.groups.appendSince(groupSchema, nil, out.BaseVersion)
-	if out.DroppedGroups = dropped; err == nil && q.SparseMap {
-		rows, err = e.appendSparse(out, rows)
+	d, err := e.deltaLocked(out.BaseVersion)
+	if err != nil {
+		return nil, err
 	}
-	out.ProtoReflect().SetUnknown(rows)
-	return out, err
-}
-
-// appendSparse appends the changed nodes, devices and jobs to rows, and describes them in out.
-func (e *Encoder) appendSparse(out *wirepb.Map, rows []byte) ([]byte, error) {
-	s, base := &wirepb.SparseMap{Checksum: e.checksum}, out.BaseVersion
-	var errs [3]error
-	rows, s.DroppedNodes, errs[0] = e.nodes.appendSince(nodeSchema, rows, base)
-	rows, s.DroppedDevices, errs[1] = e.devices.appendSince(deviceSchema, rows, base)
-	rows, s.DroppedJobs, errs[2] = e.jobs.appendSince(jobSchema, rows, base)
-	if s.SameRevoked = base != 0 && e.revokedVersion <= base; !s.SameRevoked {
+	out.DroppedGroups = d.droppedGroups
+	if !q.SparseMap {
+		out.ProtoReflect().SetUnknown(d.groups)
+		return out, nil
+	}
+	out.ProtoReflect().SetUnknown(d.rows)
+	sameRevoked := out.BaseVersion != 0 && e.revokedVersion <= out.BaseVersion
+	if !sameRevoked {
 		out.Revoked = wire.MapToPB(&cfs.Map{Revoked: e.revoked}).Revoked
 	}
-	if base != 0 {
-		out.Sparse = s
+	if out.BaseVersion != 0 {
+		out.Sparse = &wirepb.SparseMap{
+			Checksum: e.checksum, SameRevoked: sameRevoked,
+			DroppedNodes: d.droppedNodes, DroppedDevices: d.droppedDevices, DroppedJobs: d.droppedJobs,
+		}
 	}
-	return rows, errors.Join(errs[:]...)
+	return out, nil
+}
+
+// deltaLocked returns the changes after a version, or all rows if that is 0.
+func (e *Encoder) deltaLocked(base uint64) (*delta, error) {
+	if d := e.deltas[base]; d != nil {
+		return d, nil
+	}
+	var (
+		d    delta
+		rows [][]byte
+		errs [4]error
+	)
+	rows, d.droppedGroups, errs[0] = e.groups.appendSince(groupSchema, rows, base)
+	groupBytes := 0
+	for _, row := range rows {
+		groupBytes += len(row)
+	}
+	rows, d.droppedNodes, errs[1] = e.nodes.appendSince(nodeSchema, rows, base)
+	rows, d.droppedDevices, errs[2] = e.devices.appendSince(deviceSchema, rows, base)
+	rows, d.droppedJobs, errs[3] = e.jobs.appendSince(jobSchema, rows, base)
+	if err := errors.Join(errs[:]...); err != nil {
+		return nil, err
+	}
+	d.rows = slices.Clip(bytes.Join(rows, nil))
+	d.groups = slices.Clip(d.rows[:groupBytes])
+	if e.deltas == nil || len(e.deltas) == maxDeltas {
+		e.deltas = map[uint64]*delta{}
+	}
+	e.deltas[base] = &d
+	return &d, nil
 }

@@ -10,12 +10,8 @@ import (
 	"github.com/claudefs/claudefs/wire"
 )
 
-const (
-	// maxChanges bounds the history of a table. It exceeds the groups of the largest map.
-	maxChanges = 64 << 10
-	// maxDeltas bounds the encoded deltas of a table. Most peers have one of a few versions.
-	maxDeltas = 16
-)
+// maxChanges bounds the history of a table. It exceeds the groups of the largest map.
+const maxChanges = 64 << 10
 
 // schema describes one of the map's lists, whose rows ascend by ID.
 type schema[V any] struct {
@@ -51,7 +47,13 @@ func same[V comparable](a, b *V) bool { return *a == *b }
 
 func sameGroup(a, b *cfs.PG) bool {
 	return a.Epoch == b.Epoch && a.Writable == b.Writable && a.Geometry == b.Geometry &&
-		a.Key == b.Key && a.Salt == b.Salt && slices.Equal(a.Slots, b.Slots)
+		a.Key == b.Key && a.Salt == b.Salt && (shared(a.Slots, b.Slots) || slices.Equal(a.Slots, b.Slots))
+}
+
+// shared reports whether two slices are the same memory. Successive maps share whatever has not
+// changed, so this saves most comparisons.
+func shared[V any](a, b []V) bool {
+	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
 }
 
 // search returns the index of the row with an ID, and whether it exists.
@@ -106,13 +108,6 @@ type table[V any] struct {
 	rows    []V
 	changes []change          // ascending by version
 	encoded map[uint32][]byte // a wirepb.Map with only that row; filled on demand
-	deltas  map[uint64]delta  // by base version; filled on demand
-}
-
-// delta is the difference between an older version of a table and the newest.
-type delta struct {
-	rows    []byte
-	dropped []uint32
 }
 
 // change says that a row was added, modified or dropped in a version.
@@ -124,8 +119,11 @@ type change struct {
 // update records the rows of a newer version. It returns the oldest version that can still be the
 // base of a delta.
 func (t *table[V]) update(s schema[V], rows []V, version uint64) (oldestBase uint64) {
+	if shared(t.rows, rows) {
+		return 0
+	}
 	note := func(row *V) {
-		t.changes, t.deltas = append(t.changes, change{version, s.id(row)}), nil
+		t.changes = append(t.changes, change{version, s.id(row)})
 		delete(t.encoded, s.id(row))
 	}
 	for old, now := t.rows, rows; len(old)+len(now) > 0; {
@@ -150,56 +148,55 @@ func (t *table[V]) update(s schema[V], rows []V, version uint64) (oldestBase uin
 	return oldestBase
 }
 
-// appendRow appends the encoding of t.rows[i] to b.
-func (t *table[V]) appendRow(s schema[V], b []byte, i int) ([]byte, error) {
-	id := s.id(&t.rows[i])
-	if t.encoded[id] == nil {
-		encoded, err := proto.Marshal(wire.MapToPB(s.only(t.rows[i : i+1])))
-		if err != nil {
-			return nil, cfs.E("encode cluster map", cfs.Invalid, err)
-		}
-		if t.encoded == nil {
-			t.encoded = map[uint32][]byte{}
-		}
-		t.encoded[id] = encoded
+// encode returns the encoding of the row with an ID, or nil if there is none.
+func (t *table[V]) encode(s schema[V], id uint32) ([]byte, error) {
+	if encoded := t.encoded[id]; encoded != nil {
+		return encoded, nil
 	}
-	return append(b, t.encoded[id]...), nil
-}
-
-// appendSince appends to b the rows that have changed after a version, or all if that is 0. It also
-// returns the IDs of the rows that were dropped.
-func (t *table[V]) appendSince(s schema[V], b []byte, base uint64) (_ []byte, dropped []uint32, err error) {
-	d, ok := t.deltas[base]
+	i, ok := s.search(t.rows, id)
 	if !ok {
-		if d, err = t.since(s, base); err != nil {
-			return nil, nil, err
-		}
-		if t.deltas == nil || len(t.deltas) == maxDeltas {
-			t.deltas = map[uint64]delta{}
-		}
-		t.deltas[base] = d
+		return nil, nil
 	}
-	return append(b, d.rows...), d.dropped, nil
+	encoded, err := proto.Marshal(wire.MapToPB(s.only(t.rows[i : i+1])))
+	if err != nil {
+		return nil, cfs.E("encode cluster map", cfs.Invalid, err)
+	}
+	if t.encoded == nil {
+		t.encoded = map[uint32][]byte{}
+	}
+	t.encoded[id] = encoded
+	return encoded, nil
 }
 
-func (t *table[V]) since(s schema[V], base uint64) (d delta, err error) {
-	if base == 0 {
-		for i := 0; i < len(t.rows) && err == nil; i++ {
-			d.rows, err = t.appendRow(s, d.rows, i)
+// appendSince appends the rows that have changed after a version, or all if that is 0. It also
+// returns the IDs of the rows that were dropped.
+func (t *table[V]) appendSince(s schema[V], rows [][]byte, base uint64) (_ [][]byte, dropped []uint32, _ error) {
+	ids := t.changedSince(s, base)
+	rows = slices.Grow(rows, len(ids))
+	for _, id := range ids {
+		switch row, err := t.encode(s, id); {
+		case err != nil:
+			return nil, nil, err
+		case row == nil:
+			dropped = append(dropped, id)
+		default:
+			rows = append(rows, row)
 		}
-		return d, err
 	}
-	var ids []uint32
+	return rows, dropped, nil
+}
+
+// changedSince returns the ascending IDs of the rows for appendSince.
+func (t *table[V]) changedSince(s schema[V], base uint64) (ids []uint32) {
+	if base == 0 {
+		for i := range t.rows {
+			ids = append(ids, s.id(&t.rows[i]))
+		}
+		return ids
+	}
 	for i := len(t.changes) - 1; i >= 0 && t.changes[i].version > base; i-- {
 		ids = append(ids, t.changes[i].id)
 	}
 	slices.Sort(ids)
-	for _, id := range slices.Compact(ids) {
-		if i, ok := s.search(t.rows, id); !ok {
-			d.dropped = append(d.dropped, id)
-		} else if d.rows, err = t.appendRow(s, d.rows, i); err != nil {
-			break
-		}
-	}
-	return d, err
+	return slices.Compact(ids)
 }
