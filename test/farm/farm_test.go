@@ -1,6 +1,7 @@
 package farm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -83,7 +84,7 @@ func TestFarm(t *testing.T) {
 	}
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(heapLimit))
 	p := newProfiler(t)
-	tenth := runScenarios(t, p, size{servers: 10, drives: 12, racks: 10, clients: 100})
+	tenth := medianRun(t, p, size{servers: 10, drives: 12, racks: 10, clients: 100})
 	full := runScenarios(t, p, size{servers: 10 * *fullTenths, drives: 12, racks: 10, clients: 100 * *fullTenths})
 	var table strings.Builder
 	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
@@ -105,6 +106,18 @@ func TestFarm(t *testing.T) {
 type result struct {
 	cost
 	cpuEach, bytesEach float64 // in seconds and bytes
+}
+
+// medianRun runs the scenarios three times, and returns the result of each with the median CPU
+// time. A small farm's profile has a few dozen samples, so one run is often off by a quarter.
+func medianRun(t *testing.T, p *profiler, s size) (medians []result) {
+	a, b, c := runScenarios(t, p, s), runScenarios(t, p, s), runScenarios(t, p, s)
+	for i := range scenarios {
+		runs := []result{a[i], b[i], c[i]}
+		slices.SortFunc(runs, func(x, y result) int { return cmp.Compare(x.cpuEach, y.cpuEach) })
+		medians = append(medians, runs[1])
+	}
+	return medians
 }
 
 func runScenarios(t *testing.T, p *profiler, s size) (results []result) {
