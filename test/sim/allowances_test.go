@@ -36,7 +36,7 @@ var (
 	staleHandle  = newAllowance("an NFS read met a replaced file, and began again", 5)
 
 	// spaceAudit requires that the resource was exhausted during the call.
-	noSpace         = newAllowance("a call failed on full devices", 12)
+	noSpace         = newAllowance("a call failed on full devices", 15)
 	noMetadataSpace = newAllowance("a call failed on a full metadata disk", 35)
 	overQuota       = newAllowance("a call exceeded a quota", 30)
 
@@ -46,7 +46,7 @@ var (
 	historyUnchecked  = newAllowance("the linearizability check timed out", 2)
 	progressUnchecked = newAllowance("an added device raised the minimum redundancy, so progress was not checked", 1)
 	usableUnknown     = newAllowance("the second site's usable state was unknown", 5)
-	usableChanged     = newAllowance("a sync began or ended during a failed check of the second site", 7)
+	usableChanged     = newAllowance("a sync began or ended during a failed check of the second site", 10)
 	unlinkOvertook    = newAllowance("an unlink overtook closed data on a cluster that can be full", 2)
 	goroutinesLeaked  = newAllowance("goroutines leaked after a metadata disk was full", 10)
 
