@@ -128,7 +128,10 @@ for signal in KILL ABRT; do
 		while [ -d /proc/$pid ]; do sleep 0.1; done
 		[ "$(cat synced - <&3)" = $signal$'\n'$signal ]
 		echo "read $SECONDS s after SIG$signal"
-		[[ $(echo lost 2>&1 >&4) = *"Input/output error" ]]
+		# The descriptor had no uncommitted writes, so it still works.
+		echo kept >&4
+		sync written
+		[ "$(cat written)" = kept ]
 	)
 	systemctl start $unit
 	systemctl reload $unit
@@ -139,6 +142,6 @@ systemctl stop $unit
 [[ $(</proc/mounts) != */mnt/kept* ]]
 systemctl start $unit
 grep unsynced /mnt/kept/last
-[ "$(journalctl -u $unit | grep -c 'recovered the mount')" = 2 ]
+[ "$(journalctl -u $unit | grep -c 'serving the mount of a daemon that has exited')" = 2 ]
 `, "timeout -s KILL 60 bash -eux"))
 }
