@@ -314,6 +314,7 @@ func TestLargestCommandsAreBoundedWithAllFeatures(t *testing.T) {
 }
 
 func checkLargestCommands(t *testing.T, features bool, limit int) {
+	testkit.Bulk(t) // The race build also checks invariants, whose reads would count as rows.
 	for name, prepare := range allLargestCommands() {
 		t.Run(name, func(t *testing.T) {
 			w, kind := measureLargest(t, prepare, features)
