@@ -34,9 +34,12 @@ func (b batch) command(goCommand string) *exec.Cmd {
 	if !slices.ContainsFunc(b.packages, (*pkg).usesHarness) && !b.long {
 		env = append(env, "GOGC=300") // It saves CPU time in the linker and in the tests.
 	}
-	if b.long {
+	switch {
+	case b.long:
 		args = append(args, "-timeout=60m")
-	} else {
+	case b.race: // The simulator's tests take over half an hour on two shared cores.
+		args = append(args, "-timeout=60m", "-short")
+	default:
 		args = append(args, "-timeout=30m", "-short")
 	}
 	for _, p := range b.packages {
