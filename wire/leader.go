@@ -162,8 +162,10 @@ func (l *Leader) call(ctx context.Context, q leaderRequest) (unsure bool, err er
 			return unsure, err
 		}
 		unsure = unsure || kind != cfs.Denied
-		if q.op == OpCommand && errors.Is(err, errOvertaken) {
-			ctx = withLongerHold(ctx) // It is queued, and sending it again adds to the leader's load.
+		if q.op != OpHeartbeat && errors.Is(err, errOvertaken) {
+			// The leader is alive, and each attempt adds to its load. A query also starts over, so
+			// with a fixed timeout a slow one would never finish.
+			ctx = withLongerHold(ctx)
 		}
 		r.Elapsed = time.Since(start)
 		if err := l.prepareRetry(ctx, &r, q.op, addr, err); err != nil {
