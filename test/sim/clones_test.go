@@ -62,6 +62,11 @@ func startClones(ctx context.Context, r *run) func(*mount) {
 		}
 	})
 	return func(m *mount) {
+		// Below this level, a site records no origins and copies each clone. An upgrade does not
+		// merge those copies.
+		if r.Level != 0 && r.Level < cfs.LevelSharing {
+			r.unsharedBytes = uint64(len(live)) * imageBytes
+		}
 		for _, o := range live {
 			if err := o.check(within(settleTimeout), m); err != nil {
 				r.violated("%s: synced clone %s: %v", m.name, o.name, err)

@@ -75,6 +75,8 @@ type run struct {
 	allowed   allowanceCounts
 	trace     uint32
 
+	unsharedBytes uint64 // the size of the clones that the second site may store as copies
+
 	policyModel policyModel
 	policyLoad  *policyLoad // nil without the workload "policies"
 }

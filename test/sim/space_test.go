@@ -20,7 +20,7 @@ func (s *site) storedBytes() (total uint64) {
 }
 
 // checkSpace deletes all snapshots and backups. The second site must then store at most 1.2 times
-// as much as the first.
+// as much as the first, apart from run.unsharedBytes.
 func (r *run) checkSpace() {
 	for _, s := range r.sites {
 		s.releaseSpace()
@@ -29,7 +29,8 @@ func (r *run) checkSpace() {
 	for start := time.Now(); ; {
 		time.Sleep(3 * time.Second)
 		a, b := r.sites[0].storedBytes(), r.sites[1].storedBytes()
-		if r.world.Log.Info("stored bytes", "a", a, "b", b); b <= a+a/5 {
+		r.world.Log.Info("stored bytes", "a", a, "b", b)
+		if b <= a+a/5+r.unsharedBytes {
 			return
 		}
 		if time.Since(start) > 2*sessionLimit {
