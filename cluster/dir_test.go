@@ -50,3 +50,30 @@ func TestStartRefusesCommaInDir(t *testing.T) {
 		t.Errorf("got %v, want a usage error", err)
 	}
 }
+
+func TestGatewaysKeepExistingFiles(t *testing.T) {
+	for _, name := range []string{"gateway-g", "gateway-g.log", "gateway-g.sock", "smbd-g", "smbd-g.log"} {
+		t.Run(name, func(t *testing.T) {
+			c := emptyCluster(t, t.TempDir())
+			path := filepath.Join(c.Dir(), name)
+			err := os.WriteFile(path, []byte("mine"), 0o600)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if strings.HasPrefix(name, "smbd") {
+				_, err = c.StartSMB(t.Context(), "g", SMBSpec{})
+			} else {
+				_, err = c.StartMgmt(t.Context(), "g", "")
+			}
+			if cfs.KindOf(err) != cfs.Exists || !strings.Contains(err.Error(), path) {
+				t.Errorf("got %v, want an error that names the file", err)
+			}
+			if err := c.Destroy(); err != nil {
+				t.Error(err)
+			}
+			if text, err := os.ReadFile(path); string(text) != "mine" {
+				t.Errorf("after Destroy, the file has %q (%v)", text, err)
+			}
+		})
+	}
+}

@@ -63,6 +63,9 @@ func (c *Cluster) addGateway(ctx context.Context, g *Gateway) (*Gateway, error) 
 	case c.Gateway(g.Name) != nil:
 		return nil, cfs.Errorf(op, cfs.Exists, "the name is in use")
 	}
+	if err := checkUnused(op, g.dir(), g.LogPath(), g.socketPath()); err != nil {
+		return nil, err
+	}
 	if g.Addr == "" {
 		if err := c.reserve(&g.Addr); err != nil {
 			return nil, err
@@ -84,6 +87,17 @@ func (c *Cluster) addGateway(ctx context.Context, g *Gateway) (*Gateway, error) 
 		}
 	}
 	return g, g.Start(ctx)
+}
+
+// checkUnused returns an error if one of paths exists. The cluster's directory may contain the
+// user's files, and Destroy removes a gateway's paths no matter who created them.
+func checkUnused(op string, paths ...string) error {
+	for _, path := range paths {
+		if _, err := os.Lstat(path); err == nil {
+			return cfs.Errorf(op, cfs.Exists, "%s already exists: move it away or choose another directory", path)
+		}
+	}
+	return nil
 }
 
 func validGatewayName(name string) bool { return name != "" && !strings.ContainsRune(name, '/') }

@@ -65,6 +65,9 @@ func (c *Cluster) StartSMB(ctx context.Context, name string, spec SMBSpec) (*SMB
 		return nil, cfs.Errorf(op, cfs.Exists, "the name is in use")
 	}
 	s := &SMBServer{Name: name, Addr: spec.Addr, Password: rand.Text(), c: c}
+	if err := checkUnused(op, s.dir(), s.LogPath()); err != nil {
+		return nil, err
+	}
 	if s.Addr == "" {
 		if err := c.reserve(&s.Addr); err != nil {
 			return nil, err
