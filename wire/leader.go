@@ -136,6 +136,11 @@ type leaderRequest struct {
 	started   *SerialCall // if not nil, the next attempt, which is already in flight
 }
 
+// isHeld reports whether an attempt timed out at a live server that may still be working on it.
+func (q leaderRequest) isHeld(err error) bool {
+	return q.op != OpHeartbeat && errors.Is(err, errOvertaken)
+}
+
 func (l *Leader) call(ctx context.Context, q leaderRequest) (unsure bool, err error) {
 	start := time.Now()
 	r := leaderRetry{pause: minLeaderPause}
@@ -162,7 +167,7 @@ func (l *Leader) call(ctx context.Context, q leaderRequest) (unsure bool, err er
 			return unsure, err
 		}
 		unsure = unsure || kind != cfs.Denied
-		if q.op != OpHeartbeat && errors.Is(err, errOvertaken) {
+		if q.isHeld(err) {
 			// The leader is alive, and each attempt adds to its load. A query also starts over, so
 			// with a fixed timeout a slow one would never finish.
 			ctx = withLongerHold(ctx)
@@ -196,7 +201,7 @@ func (l *Leader) try(ctx context.Context, addr string, q leaderRequest) (sent bo
 	}
 	if kind := cfs.KindOf(err); Transient(err) || kind == cfs.Denied || kind == cfs.IO {
 		// A request that waits for another client must not send all others away from the leader.
-		waits := q.op != OpHeartbeat && errors.Is(err, errOvertaken)
+		waits := q.isHeld(err)
 		// Nor must one that is throttled: a follower would drop the acknowledgements of recalls.
 		_, answered := errors.AsType[*RemoteError](err)
 		waits = waits || (q.op == OpCommand || q.op == OpQuery) && kind == cfs.Overloaded && answered && !isRefusal(err)
