@@ -54,6 +54,8 @@ type device struct {
 	reconciledNS                          atomic.Int64 // when a pass last ended, 0 for never
 	scrubFrom                             atomic.Int64 // ScrubbedBytes when the pass under way began, -1 for none
 
+	uncommitted *uncommittedWrites
+
 	mu      sync.Mutex
 	fills   map[slotRef]*fillState
 	full    bool
@@ -68,6 +70,7 @@ func (s *Store) newDevice(id cfs.DeviceID, log *nvme.Log) *device {
 		reconciling: make(chan struct{}, 1), walkSoon: make(chan struct{}, 1), fills: map[slotRef]*fillState{},
 		guard: &reclaimGuard{newest: map[cfs.SessionID]uint64{}}, held: heldSlots{generation: &s.generation}, scans: s.loadScanState(id, log),
 	}
+	d.uncommitted, d.guard.inFlight = s.loadUncommitted(id, log)
 	d.repairs.init()
 	d.scrubFrom.Store(-1)
 	for rec := range records(log, nil) {

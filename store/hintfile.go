@@ -15,8 +15,8 @@ import (
 const (
 	// positionSaveInterval bounds the scrubbing or scanning that a crash causes to be repeated.
 	positionSaveInterval = 30 * time.Second
-	// maxHintBytes bounds what is read of a hintFile.
-	maxHintBytes = 256
+	// maxHintBytes bounds what is read of a hintFile. The largest holds maxWriteRuns.
+	maxHintBytes = 256 << 10
 )
 
 // hintFile is the path of a small file with the progress of work on a device. If the file is

@@ -19,7 +19,9 @@ func (s *Store) Mend(ctx context.Context) {
 	}
 	s.each(ctx, func(ctx context.Context, d *device) {
 		var group sync.WaitGroup
-		for _, f := range []func(context.Context, *device){s.fillDevice, s.repairDevice, s.retryRepairs, s.reconcileDevice, s.evictDevice, s.walkDevice} {
+		for _, f := range []func(context.Context, *device){
+			s.fillDevice, s.repairDevice, s.retryRepairs, s.reconcileDevice, s.evictDevice, s.walkDevice, s.checkCommits, s.saveUncommitted,
+		} {
 			group.Go(func() { f(ctx, d) })
 		}
 		group.Wait()

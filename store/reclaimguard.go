@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -15,6 +16,7 @@ import (
 //
 //   - The delete feed lists the stripe, or has dropped that many entries that the device missed.
 //   - A client wrote the shard since the server started, and has not committed it.
+//   - The shard was not committed when the server stopped. See uncommittedWrites.
 //
 // A slot that names another device is no explanation, because an old copy of the state reuses group
 // IDs with other slots.
@@ -24,7 +26,7 @@ const (
 	// unexplainedShare is the part of a device's data that may be unexplained: one in this many.
 	unexplainedShare = 10
 	// toleratedShare is the part of a device's capacity that may be unexplained however little the
-	// device holds, up to maxUncommittedBytes. It covers writes in flight when the server stopped.
+	// device holds, up to maxUncommittedBytes. It covers the last writes before a crash.
 	toleratedShare = 16
 	// maxUncommittedBytes is the most that one session is assumed to leave uncommitted on a device.
 	// It equals the default write buffer of a mount.
@@ -39,23 +41,32 @@ type reclaimGuard struct {
 	// newest holds each session's highest stripe counter at the time the device was opened. It is
 	// read-only, and smaller than the device's index.
 	newest       map[cfs.SessionID]uint64
-	stoppedBytes atomic.Uint64 // unexplained bytes; 0 unless reclaim has stopped
-	approved     atomic.Bool   // the next complete pass skips the check
+	inFlight     map[cfs.SessionID][]writeRun // uncommitted at the last stop; read-only
+	stoppedBytes atomic.Uint64                // unexplained bytes; 0 unless reclaim has stopped
+	approved     atomic.Bool                  // the next complete pass skips the check
 	// ignorePending is set by an approval. Reclaim cannot delete pending shards, so they would
 	// otherwise raise the alarm again.
 	ignorePending atomic.Bool
 }
 
-// isRecent reports whether a stripe was written after the device was opened.
+// isRecent reports whether a stripe was written after the device was opened, or was in
+// flight at that time.
 func (g *reclaimGuard) isRecent(stripe cfs.StripeID) bool {
 	newest, ok := g.newest[stripe.Session]
-	return !ok || stripe.Counter > newest
+	return !ok || stripe.Counter > newest || slices.ContainsFunc(g.inFlight[stripe.Session], func(run writeRun) bool {
+		return run.First <= stripe.Counter && stripe.Counter <= run.Last.Stripe.Counter
+	})
+}
+
+// toleratedBytes returns the unexplained bytes that never stop reclaim.
+func toleratedBytes(stats nvme.LogStats) int64 {
+	return min(stats.CapacityBytes/toleratedShare, maxUncommittedBytes)
 }
 
 // limit returns the most unexplained bytes with which reclaim proceeds. After a stop it ignores the
 // amount of data, so that new writes do not clear the alarm.
 func (g *reclaimGuard) limit(stats nvme.LogStats) int64 {
-	tolerated := min(stats.CapacityBytes/toleratedShare, maxUncommittedBytes)
+	tolerated := toleratedBytes(stats)
 	if g.stoppedBytes.Load() > 0 {
 		return tolerated
 	}

@@ -94,6 +94,7 @@ func (s *Store) put(ctx context.Context, r *wire.Request) (int, error) {
 	defer d.leave(0)
 	rec := nvme.Record{Key: key, PG: cfs.PGID(req.Pg), Epoch: cfs.Epoch(req.Epoch), Len: uint32(n)}
 	d.held.add(slotOf(&rec))
+	d.uncommitted.add(&rec)
 	defer optrace.From(ctx).Since(optrace.Device, time.Now())
 	if err = d.log.Put(ctx, rec, req.Crcs, buf); cfs.KindOf(err) == cfs.NoSpace {
 		s.noteFull(cfs.DeviceID(req.Device))

@@ -56,7 +56,7 @@ type Config struct {
 	Logger     *slog.Logger
 	Metrics    *Metrics
 	// ScrubDir, if set, is the directory for the positions of unfinished scrubs and scans, which then resume
-	// after a restart. It is created when it is needed.
+	// after a restart, and for the lists of uncommitted writes. It is created when it is needed.
 	ScrubDir string
 	// AwaitGroup, if set, is called when a put names a group that Map lacks. It may wait for a
 	// newer map.

@@ -62,18 +62,16 @@ func (s *site) awaitHealthy() *admin.Status {
 			s.allow(restriperEnabled)
 			s.restartEach(enableRestriper)
 		}
-		if s.has("fill") || s.rolledBack {
+		if s.rolledBack {
 			s.resumeReclaim(status)
 		}
-		return status.Health.State == admin.Healthy
+		return status.Health.State == admin.Healthy && status.Health.FillingSlots == 0
 	})
 	s.must(err)
 	return status
 }
 
-// resumeReclaim approves a stopped reclaim. On the tiny devices of the fill workload, the writes in
-// flight at a crash exceed the share of a device that reclaim deletes without approval. So does
-// the data that a restore or a recovery loses.
+// resumeReclaim approves a reclaim that has stopped at the data that a restore or a recovery lost.
 func (s *site) resumeReclaim(status *admin.Status) {
 	for _, d := range status.Devices {
 		if strings.Contains(strings.Join(status.Health.Problems, "\n"), "reclaim stopped on device "+d.ID+":") {
@@ -239,7 +237,7 @@ func (s *site) checkConsistency() {
 	_, err := s.Admin.Scrub(within(settleTimeout), firstDevice(s.weakServer), admin.Options{Wait: true})
 	s.world.Log.Info("COMMAND scrub", "at", s.name, "err", err)
 	// Until the sessions of crashed clients have ended, any pass can make reclaim need approval.
-	for end := time.Now().Add(2 * sessionLimit); (s.has("fill") || s.rolledBack) && time.Now().Before(end); {
+	for end := time.Now().Add(2 * sessionLimit); s.rolledBack && time.Now().Before(end); {
 		report, err := fsck.Run(within(settleTimeout), s.Admin, fsck.Options{Wait: time.Second})
 		s.must(err)
 		if s.awaitHealthy(); report.Err() == nil {
