@@ -197,9 +197,17 @@ func fillingSlots(s *conn.State, g *cfs.PG) (n int) {
 	return n
 }
 
+// drainsDevice reports whether a group's shards are moving off a device that is being removed.
+func drainsDevice(s *conn.State, g *cfs.PG) bool {
+	return slices.ContainsFunc(g.Slots, func(slot cfs.Slot) bool {
+		source := s.Device(slot.Source)
+		return slot.Filling && source != nil && source.Draining
+	})
+}
+
 // checkGroups reports data with unavailable shards, unless checkLoss has.
 func (h *Health) checkGroups(v *survey) {
-	s, fillingGroups := v.State, 0
+	s, fillingGroups, moving := v.State, 0, healthcheck.Rebalancing
 	unavailable := func(id cfs.DeviceID) bool {
 		d := s.Device(id)
 		return d == nil || d.State == cfs.StateDown || d.State == cfs.StateOut
@@ -213,6 +221,9 @@ func (h *Health) checkGroups(v *survey) {
 		filling := fillingSlots(s, &g)
 		if h.FillingSlots += filling; filling > 0 {
 			fillingGroups++
+		}
+		if filling > 0 && (lost+len(partial) > 0 || drainsDevice(s, &g)) {
+			moving = healthcheck.DataMoving
 		}
 		switch data := dataBytes(&g, use); {
 		case v.loss.includes(g.ID):
@@ -235,7 +246,7 @@ func (h *Health) checkGroups(v *survey) {
 	report(healthcheck.DataReduced, h.DoubtfulGroups, h.DoubtfulBytes, bringBack, "may not be readable until its rebuild completes")
 	report(healthcheck.DataReduced, h.ReducedGroups, h.ReducedBytes, action(healthcheck.DataReduced), "has reduced redundancy")
 	if fillingGroups > 0 {
-		h.report(healthcheck.DataMoving, "backfilling %s in %s", units.Count(h.FillingSlots, "slot"), units.Count(fillingGroups, "group"))
+		h.report(moving, "backfilling %s in %s", units.Count(h.FillingSlots, "slot"), units.Count(fillingGroups, "group"))
 		h.follows(losesDevices(s))
 	}
 }

@@ -47,6 +47,7 @@ const (
 	FewVoters               Code = "few-voters"
 	FewDomains              Code = "few-domains"
 	DataUnderprotected      Code = "data-underprotected"
+	Rebalancing             Code = "rebalancing"
 	RewriteWaiting          Code = "rewrite-waiting"
 	ReclaimHeld             Code = "reclaim-held"
 	DeviceGrown             Code = "device-grown"

@@ -84,7 +84,7 @@ func TestHealth(t *testing.T) {
 		{"filling from a device that is there", func(f *fake) {
 			f.addDevice(dev("2/2"))
 			f.m.Groups[0].Slots[4] = cfs.Slot{Device: dev("2/2"), Filling: true, Source: dev("2/1")}
-		}, admin.Degraded, []string{"backfilling 1 slot in 1 group"}},
+		}, admin.Healthy, nil},
 		{"filling from one that is lost", func(f *fake) {
 			f.addDevice(dev("2/2"))
 			f.device("2/1").State = cfs.StateOut
