@@ -115,37 +115,36 @@ func (c config) addTable(path, name, scope string, table map[string]any) error {
 			continue
 		}
 		origin := fmt.Sprintf("%s: key %q", path, qualify(name, written))
-		value, ok := flagText(table[written])
+		values, ok := flagTexts(table[written])
 		if !ok {
 			return fmt.Errorf("%s: want a string, a number, a boolean or an array of them", origin)
 		}
 		if _, twice := c[configKey{scope, key}]; twice {
 			return fmt.Errorf("%s: set twice", origin)
 		}
-		c[configKey{scope, key}] = setting{value, origin}
+		c[configKey{scope, key}] = setting{values, origin}
 	}
 	return nil
 }
 
-// flagText returns a TOML value as it would be written on the command line.
-func flagText(value any) (string, bool) {
-	switch v := value.(type) {
-	case string, bool, int64:
-		return fmt.Sprint(v), true
-	case float64:
-		return strconv.FormatFloat(v, 'f', -1, 64), true
-	case []any:
-		items := make([]string, len(v))
-		for i, item := range v {
-			text, ok := flagText(item)
-			if _, nested := item.([]any); !ok || nested {
-				return "", false
-			}
-			items[i] = text
-		}
-		return strings.Join(items, ","), true
+// flagTexts returns a TOML value, or each item of an array, as it would be written on the command
+// line.
+func flagTexts(value any) (texts []string, ok bool) {
+	items, isArray := value.([]any)
+	if !isArray {
+		items = []any{value}
 	}
-	return "", false
+	for _, item := range items {
+		switch v := item.(type) {
+		case string, bool, int64:
+			texts = append(texts, fmt.Sprint(v))
+		case float64:
+			texts = append(texts, strconv.FormatFloat(v, 'f', -1, 64))
+		default:
+			return nil, false
+		}
+	}
+	return texts, true
 }
 
 // check rejects the keys of a file that no command would read. It skips the tables of commands

@@ -60,7 +60,7 @@ func (r Reloader) Read(value pflag.Value) error {
 		return err
 	}
 	if s, ok := r.lookUp(conf); ok {
-		if err := value.Set(s.value); err != nil {
+		if err := s.apply(r.flag, value.Set); err != nil {
 			return fmt.Errorf("%s: %w", s.origin, err)
 		}
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -129,7 +130,7 @@ func ApplySettings(cmd *cobra.Command, fl *pflag.FlagSet) error {
 		_ = fl.SetAnnotation(f.Name, configurableKey, nil) // It fails only for an unknown flag.
 		if s, ok := lookUp(conf, scopesFor(scopeOf(cmd), f), f.Name); ok {
 			_ = fl.SetAnnotation(f.Name, configuredKey, nil)
-			if err = fl.Set(f.Name, s.value); err != nil {
+			if err = s.apply(f, func(text string) error { return fl.Set(f.Name, text) }); err != nil {
 				err = Usage("", "%s: %v", s.origin, ValueError(err))
 			}
 		}
@@ -138,14 +139,36 @@ func ApplySettings(cmd *cobra.Command, fl *pflag.FlagSet) error {
 	return err
 }
 
-// setting is the text of a flag's value, and its origin for error messages.
-type setting struct{ value, origin string }
+// setting is a flag's value or the items of its list, and its origin for error messages.
+type setting struct {
+	values []string
+	origin string
+}
+
+// commaSeparated lists the flags of type string that take a list.
+var commaSeparated = []string{"server", "options", "otlp-headers"}
+
+// apply passes the setting to set in the form that the flag takes on the command line.
+func (s setting) apply(f *pflag.Flag, set func(string) error) error {
+	switch kind := f.Value.Type(); {
+	case kind == "stringArray": // An item may contain commas.
+		for _, value := range s.values {
+			if err := set(value); err != nil {
+				return err
+			}
+		}
+		return nil
+	case len(s.values) > 1 && !strings.HasSuffix(kind, "Slice") && kind != "export" && !slices.Contains(commaSeparated, f.Name):
+		return fmt.Errorf("want one value, not a list of %d", len(s.values))
+	}
+	return set(strings.Join(s.values, ","))
+}
 
 func lookUp(conf config, scopes []string, flag string) (setting, bool) {
 	for _, scope := range scopes {
 		name := envName(scope, flag)
 		if value := strings.TrimSpace(os.Getenv(name)); value != "" {
-			return setting{value, name}, true
+			return setting{[]string{value}, name}, true
 		}
 	}
 	for _, scope := range scopes {

@@ -34,6 +34,7 @@ func settingsTree(program string) *cobra.Command {
 	server.Flags().StringSlice("seed", nil, "")
 	server.Flags().StringSlice("seed-nodes", nil, "")
 	mount.Flags().StringSlice("server", nil, "")
+	mount.Flags().StringArray("exclude", nil, "")
 	mount.Flags().Duration("cache-ttl", 0, "")
 	_ = server.MarkFlagRequired("data-dir")
 	root := &cobra.Command{Use: program}
@@ -56,6 +57,8 @@ func TestSettings(t *testing.T) {
 		{"a later file wins", "", "cfs mount", files{"1.toml": `token = "a"`, "2.toml": `token = "b"`, "3.toml.bak": "?"}, "token=b"},
 		{"a table wins", "", "cfs mount", files{"1.toml": "[mount]\ntoken = 'a'", "2.toml": `token = "b"`}, "token=a"},
 		{"BOM and CRLF", "", "cfs mount", files{"a.toml": byteOrderMark + "# x\r\nserver = [\"a\", \"b:1\",]\r\n"}, "server=[a:9400,b:1]"},
+		{"a repeatable flag", "", "cfs mount", files{"mount.toml": `exclude = ["/a", "b,c"]`}, `exclude=[/a,"b,c"]`},
+		{"an empty list", "", "cfs mount", files{"1.toml": `exclude = "a"`, "2.toml": "exclude = []"}, ""},
 		{"another command's file", "", "cfs mount", files{"server.toml": "token = 'a'\n?"}, ""},
 		{"another command's table", "", "cfs mount", files{"a.toml": "[server]\ntypo = 1\n[perf.x]\ny = 1"}, ""},
 		{"a client's token", "CFS_TOKEN=t CFS_DATA_DIR=/d", "cfs server", nil, "data-dir=/d"},
@@ -75,6 +78,8 @@ func TestSettings(t *testing.T) {
 		{"bad variable", "CFS_MOUNT_FORCE=maybe", "cfs mount", nil, `cfs mount: CFS_MOUNT_FORCE: invalid value "maybe": want true or false`},
 		{"bad value", "", "cfs mount", files{"a.toml": "cache-ttl = 5"},
 			`cfs mount: a.toml: key "cache-ttl": invalid duration "5": want a number with a unit, such as 30s, 5min or 1d`},
+		{"a list for one value", "", "cfs server", files{"a.toml": `data-dir = ["/a", "/b"]`},
+			`cfs server: a.toml: key "data-dir": want one value, not a list of 2`},
 		{"unknown key", "", "cfs mount", files{"mount.toml": "tokn = 1"},
 			`cfs mount: mount.toml: key "tokn": unknown key: want the name of a flag, as --help lists them`},
 		{"unknown table", "", "cfs mount", files{"a.toml": "[mnt]\ntoken = 1"},
