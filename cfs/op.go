@@ -287,6 +287,8 @@ type Op struct {
 	// Claim marks an OpCreate, OpLink or OpRename whose caller relies on the new name having been
 	// free, as for a lock file (LevelReplay).
 	Claim bool
+	// Claimant is the user who is fenced if another session breaks the claim (LevelContainment).
+	Claimant User
 
 	// Of the operations that the leader proposes (OpKind.OfLeader).
 	Sess       SessionID

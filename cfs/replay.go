@@ -39,7 +39,23 @@ const (
 	// ReplayBreakLease ends a suspended session's lock lease {Ino, Lock: Kind}, which breaks its
 	// LockClaimID (LevelDelegations).
 	ReplayBreakLease
+	// ReplayBreakOwner removes the locks of one owner of a suspended session {Ino, Lock: Kind and
+	// Owner}, and fences the file: the session cannot write it for the rest of its absence.
+	// ReplayAdmit is Conflict from then on (LevelContainment, like the following steps).
+	ReplayBreakOwner
+	// ReplayFence fences the files whose broken lock leases had locks under them {Value: as for
+	// ReplayAdmit}.
+	ReplayFence
+	// ReplayAdmitFenced admits a session whose client has dropped the changes that relied on its
+	// broken locks and claims {Index: as of which it knows those, Value: as for ReplayAdmit}.
+	ReplayAdmitFenced
 )
+
+// OwnerClaimID returns the hash that stands for the locks of one owner on a file. It is larger than
+// any User.
+func OwnerClaimID(i Ino, kind LockKind, owner uint64) uint64 {
+	return 1<<63 | ClaimID(i, string(binary.LittleEndian.AppendUint64([]byte{'/', byte(kind)}, owner)))
+}
 
 // ClaimID returns the hash by which a name in a directory is compared during an absence.
 func ClaimID(dir Ino, name string) uint64 {

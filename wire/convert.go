@@ -220,6 +220,7 @@ func opToPB(o cfs.Op) *wirepb.Op {
 		Lease: o.Lease, AtNs: o.AtNS, Holds: list(o.Holds, func(s cfs.SessionID) uint64 { return uint64(s) }), Lock: lockToPB(o.Lock),
 		Index: o.Index, Ca: caToPB(&o.CA), Token: TokenToPB(&o.Token), Enrolled: enrolledToPB(o.Enrolled), Level: uint32(o.Level),
 		Settings: settingsToPB(o.Settings), Quota: quotaToPB(o.Quota), CheckQuota: o.CheckQuota, Claim: o.Claim,
+		Claimant: uint32(o.Claimant),
 	}
 	m.Name, m.NewName = nameToPB(o.Name), nameToPB(o.NewName)
 	if o.Node != (cfs.Node{}) {
@@ -255,6 +256,7 @@ func (r *refusal) operation(m *wirepb.Op) cfs.Op {
 		Lease: m.GetLease(), AtNS: m.GetAtNs(), Holds: list(m.GetHolds(), func(s uint64) cfs.SessionID { return cfs.SessionID(s) }), Lock: r.lock(m.GetLock()),
 		Index: m.GetIndex(), CA: r.ca(m.GetCa()), Token: r.token(m.GetToken()), Enrolled: r.enrolled(m.GetEnrolled()), Level: cfs.Level(m.GetLevel()),
 		Settings: r.settings(m.GetSettings()), Quota: quotaFromPB(m.GetQuota()), CheckQuota: m.GetCheckQuota(), Claim: m.GetClaim(),
+		Claimant: cfs.User(m.GetClaimant()),
 	}
 	o.Kind = cfs.OpKind(r.narrow8("operation kind", m.GetKind()))
 	r.check(o.Kind.Valid(), "operation kind %d is unknown: "+upgradeHint, o.Kind)

@@ -865,6 +865,7 @@ type Op struct {
 	Quota         *Quota                 `protobuf:"bytes,33,opt,name=quota,proto3" json:"quota,omitempty"`
 	CheckQuota    bool                   `protobuf:"varint,34,opt,name=check_quota,json=checkQuota,proto3" json:"check_quota,omitempty"`
 	Claim         bool                   `protobuf:"varint,35,opt,name=claim,proto3" json:"claim,omitempty"`
+	Claimant      uint32                 `protobuf:"varint,36,opt,name=claimant,proto3" json:"claimant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1142,6 +1143,13 @@ func (x *Op) GetClaim() bool {
 		return x.Claim
 	}
 	return false
+}
+
+func (x *Op) GetClaimant() uint32 {
+	if x != nil {
+		return x.Claimant
+	}
+	return 0
 }
 
 type Command struct {
@@ -6760,6 +6768,7 @@ type Heartbeat struct {
 	Replays           bool                   `protobuf:"varint,22,opt,name=replays,proto3" json:"replays,omitempty"`                                                // from a client: it can replay its buffered changes after an absence
 	Replay            *Replay                `protobuf:"bytes,23,opt,name=replay,proto3" json:"replay,omitempty"`                                                   // from a client that knows of its absence
 	Loss              *Loss                  `protobuf:"bytes,24,opt,name=loss,proto3" json:"loss,omitempty"`                                                       // from a client
+	MappedFiles       []*MappedFile          `protobuf:"bytes,41,rep,name=mapped_files,json=mappedFiles,proto3" json:"mapped_files,omitempty"`                      // from a client
 	MountRecovery     *MountRecovery         `protobuf:"bytes,40,opt,name=mount_recovery,json=mountRecovery,proto3" json:"mount_recovery,omitempty"`                // from a client, for some seconds after it has recovered a mount with losses
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -6952,6 +6961,13 @@ func (x *Heartbeat) GetReplay() *Replay {
 func (x *Heartbeat) GetLoss() *Loss {
 	if x != nil {
 		return x.Loss
+	}
+	return nil
+}
+
+func (x *Heartbeat) GetMappedFiles() []*MappedFile {
+	if x != nil {
+		return x.MappedFiles
 	}
 	return nil
 }
@@ -8251,6 +8267,7 @@ type HeartbeatReply struct {
 	Share         *RateLimit             `protobuf:"bytes,8,opt,name=share,proto3" json:"share,omitempty"`                                    // the session's part of its rate limits
 	Absence       uint64                 `protobuf:"varint,9,opt,name=absence,proto3" json:"absence,omitempty"`                               // of the session, or 0; see cfs.ReplayStep
 	Index         uint64                 `protobuf:"varint,10,opt,name=index,proto3" json:"index,omitempty"`                                  // of the log, which the leader had applied when the heartbeat arrived
+	Breaks        *Breaks                `protobuf:"bytes,11,opt,name=breaks,proto3" json:"breaks,omitempty"`                                 // the session was not admitted; its client must handle these and ask again
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8353,6 +8370,13 @@ func (x *HeartbeatReply) GetIndex() uint64 {
 		return x.Index
 	}
 	return 0
+}
+
+func (x *HeartbeatReply) GetBreaks() *Breaks {
+	if x != nil {
+		return x.Breaks
+	}
+	return nil
 }
 
 // Loss reports changes that a client has accepted and could not commit.
@@ -8464,6 +8488,8 @@ type Replay struct {
 	Heard         uint64                 `protobuf:"varint,2,opt,name=heard,proto3" json:"heard,omitempty"`           // HeartbeatReply.index from before the absence
 	Claims        []uint64               `protobuf:"fixed64,3,rep,packed,name=claims,proto3" json:"claims,omitempty"` // that are uncommitted; see cfs.ClaimID
 	Done          bool                   `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`             // everything is replayed, and all leases are returned
+	Fences        bool                   `protobuf:"varint,5,opt,name=fences,proto3" json:"fences,omitempty"`         // if claims are broken, the client wants Breaks instead of an expiry
+	Fenced        uint64                 `protobuf:"varint,6,opt,name=fenced,proto3" json:"fenced,omitempty"`         // Breaks.index of the last one that it has handled
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8526,6 +8552,142 @@ func (x *Replay) GetDone() bool {
 	return false
 }
 
+func (x *Replay) GetFences() bool {
+	if x != nil {
+		return x.Fences
+	}
+	return false
+}
+
+func (x *Replay) GetFenced() uint64 {
+	if x != nil {
+		return x.Fenced
+	}
+	return 0
+}
+
+// MappedFile is a shared file whose mapped pages were written back without a covering lock.
+type MappedFile struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ino           uint64                 `protobuf:"fixed64,1,opt,name=ino,proto3" json:"ino,omitempty"`
+	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	Clients       [][]byte               `protobuf:"bytes,3,rep,name=clients,proto3" json:"clients,omitempty"` // in a status: the names of two sessions
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MappedFile) Reset() {
+	*x = MappedFile{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MappedFile) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MappedFile) ProtoMessage() {}
+
+func (x *MappedFile) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MappedFile.ProtoReflect.Descriptor instead.
+func (*MappedFile) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
+}
+
+func (x *MappedFile) GetIno() uint64 {
+	if x != nil {
+		return x.Ino
+	}
+	return 0
+}
+
+func (x *MappedFile) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *MappedFile) GetClients() [][]byte {
+	if x != nil {
+		return x.Clients
+	}
+	return nil
+}
+
+// Breaks is what other sessions have taken from an absent one; see fsm.Breaks.
+type Breaks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	Users         []uint32               `protobuf:"varint,2,rep,packed,name=users,proto3" json:"users,omitempty"`
+	Claims        []uint64               `protobuf:"fixed64,3,rep,packed,name=claims,proto3" json:"claims,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Breaks) Reset() {
+	*x = Breaks{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Breaks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Breaks) ProtoMessage() {}
+
+func (x *Breaks) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Breaks.ProtoReflect.Descriptor instead.
+func (*Breaks) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
+}
+
+func (x *Breaks) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *Breaks) GetUsers() []uint32 {
+	if x != nil {
+		return x.Users
+	}
+	return nil
+}
+
+func (x *Breaks) GetClaims() []uint64 {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
 // StatusRequest has the encoding of Empty unless a field is set. Older servers ignore it.
 type StatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -8537,7 +8699,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8549,7 +8711,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8562,7 +8724,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *StatusRequest) GetBrief() bool {
@@ -8598,7 +8760,8 @@ type StatusReply struct {
 	// The rest comes only from the leader.
 	StalledVoters    []uint32           `protobuf:"varint,20,rep,packed,name=stalled_voters,json=stalledVoters,proto3" json:"stalled_voters,omitempty"` // that do not append to their logs
 	SessionFaults    []*SessionFault    `protobuf:"bytes,21,rep,name=session_faults,json=sessionFaults,proto3" json:"session_faults,omitempty"`
-	Losses           []*Loss            `protobuf:"bytes,25,rep,name=losses,proto3" json:"losses,omitempty"` // recent ones, the last of each client
+	Losses           []*Loss            `protobuf:"bytes,25,rep,name=losses,proto3" json:"losses,omitempty"`                              // recent ones, the last of each client
+	MappedFiles      []*MappedFile      `protobuf:"bytes,41,rep,name=mapped_files,json=mappedFiles,proto3" json:"mapped_files,omitempty"` // the first few that two clients have reported
 	Outages          []*Outage          `protobuf:"bytes,28,rep,name=outages,proto3" json:"outages,omitempty"`
 	MetadataFull     bool               `protobuf:"varint,22,opt,name=metadata_full,json=metadataFull,proto3" json:"metadata_full,omitempty"` // as in HeartbeatReply
 	FailingSchedules uint32             `protobuf:"varint,23,opt,name=failing_schedules,json=failingSchedules,proto3" json:"failing_schedules,omitempty"`
@@ -8613,7 +8776,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8625,7 +8788,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8638,7 +8801,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -8809,6 +8972,13 @@ func (x *StatusReply) GetLosses() []*Loss {
 	return nil
 }
 
+func (x *StatusReply) GetMappedFiles() []*MappedFile {
+	if x != nil {
+		return x.MappedFiles
+	}
+	return nil
+}
+
 func (x *StatusReply) GetOutages() []*Outage {
 	if x != nil {
 		return x.Outages
@@ -8876,7 +9046,7 @@ type FileBackup struct {
 
 func (x *FileBackup) Reset() {
 	*x = FileBackup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8888,7 +9058,7 @@ func (x *FileBackup) String() string {
 func (*FileBackup) ProtoMessage() {}
 
 func (x *FileBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8901,7 +9071,7 @@ func (x *FileBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileBackup.ProtoReflect.Descriptor instead.
 func (*FileBackup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *FileBackup) GetCreatedNs() int64 {
@@ -8946,7 +9116,7 @@ type Admin struct {
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8958,7 +9128,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8971,7 +9141,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -9112,7 +9282,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9124,7 +9294,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9137,7 +9307,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -9183,7 +9353,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9195,7 +9365,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9208,7 +9378,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -9267,7 +9437,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9279,7 +9449,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9292,7 +9462,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *OpStats) GetName() string {
@@ -9340,7 +9510,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9352,7 +9522,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9365,7 +9535,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -9395,7 +9565,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9407,7 +9577,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9420,7 +9590,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -9461,7 +9631,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9473,7 +9643,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9486,7 +9656,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -9506,7 +9676,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9518,7 +9688,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9531,7 +9701,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -9565,7 +9735,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9577,7 +9747,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9590,7 +9760,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -9663,7 +9833,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9675,7 +9845,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9688,7 +9858,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *OpStage) GetName() string {
@@ -9751,7 +9921,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9763,7 +9933,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9776,7 +9946,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -9903,7 +10073,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9915,7 +10085,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9928,7 +10098,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -9981,7 +10151,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9993,7 +10163,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10006,7 +10176,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -10168,7 +10338,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10180,7 +10350,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10193,7 +10363,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -10229,7 +10399,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10241,7 +10411,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10254,7 +10424,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Check) GetId() uint64 {
@@ -10281,7 +10451,7 @@ type Restripe struct {
 
 func (x *Restripe) Reset() {
 	*x = Restripe{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10293,7 +10463,7 @@ func (x *Restripe) String() string {
 func (*Restripe) ProtoMessage() {}
 
 func (x *Restripe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10306,7 +10476,7 @@ func (x *Restripe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restripe.ProtoReflect.Descriptor instead.
 func (*Restripe) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Restripe) GetWindow() *Window {
@@ -10325,7 +10495,7 @@ type RestripeReply struct {
 
 func (x *RestripeReply) Reset() {
 	*x = RestripeReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10337,7 +10507,7 @@ func (x *RestripeReply) String() string {
 func (*RestripeReply) ProtoMessage() {}
 
 func (x *RestripeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10350,7 +10520,7 @@ func (x *RestripeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestripeReply.ProtoReflect.Descriptor instead.
 func (*RestripeReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *RestripeReply) GetRewritten() bool {
@@ -10376,7 +10546,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10388,7 +10558,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10401,7 +10571,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -10471,7 +10641,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10483,7 +10653,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10496,7 +10666,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -10566,7 +10736,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10578,7 +10748,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10591,7 +10761,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -10661,7 +10831,7 @@ type SnapshotReply struct {
 
 func (x *SnapshotReply) Reset() {
 	*x = SnapshotReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10673,7 +10843,7 @@ func (x *SnapshotReply) String() string {
 func (*SnapshotReply) ProtoMessage() {}
 
 func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10686,7 +10856,7 @@ func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReply.ProtoReflect.Descriptor instead.
 func (*SnapshotReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *SnapshotReply) GetWindow() uint32 {
@@ -10707,7 +10877,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10719,7 +10889,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10732,7 +10902,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -10770,7 +10940,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10782,7 +10952,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10795,7 +10965,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -10849,7 +11019,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10861,7 +11031,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10874,7 +11044,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -10935,7 +11105,7 @@ type ShardRange struct {
 
 func (x *ShardRange) Reset() {
 	*x = ShardRange{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10947,7 +11117,7 @@ func (x *ShardRange) String() string {
 func (*ShardRange) ProtoMessage() {}
 
 func (x *ShardRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10960,7 +11130,7 @@ func (x *ShardRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRange.ProtoReflect.Descriptor instead.
 func (*ShardRange) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *ShardRange) GetDevice() uint32 {
@@ -11024,7 +11194,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11036,7 +11206,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11049,7 +11219,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -11076,7 +11246,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11088,7 +11258,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11101,7 +11271,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -11129,7 +11299,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11141,7 +11311,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11154,7 +11324,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -11190,7 +11360,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11202,7 +11372,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11215,7 +11385,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -11256,7 +11426,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11268,7 +11438,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11281,7 +11451,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -11311,7 +11481,7 @@ type SessionFault struct {
 
 func (x *SessionFault) Reset() {
 	*x = SessionFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11323,7 +11493,7 @@ func (x *SessionFault) String() string {
 func (*SessionFault) ProtoMessage() {}
 
 func (x *SessionFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11336,7 +11506,7 @@ func (x *SessionFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
 func (*SessionFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *SessionFault) GetSession() uint64 {
@@ -11378,7 +11548,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11390,7 +11560,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11403,7 +11573,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *FetchState) GetPiece() uint64 {
@@ -11432,7 +11602,7 @@ type ScheduleFailure struct {
 
 func (x *ScheduleFailure) Reset() {
 	*x = ScheduleFailure{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11444,7 +11614,7 @@ func (x *ScheduleFailure) String() string {
 func (*ScheduleFailure) ProtoMessage() {}
 
 func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11457,7 +11627,7 @@ func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
 func (*ScheduleFailure) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *ScheduleFailure) GetPath() []byte {
@@ -11493,7 +11663,7 @@ type Mute struct {
 
 func (x *Mute) Reset() {
 	*x = Mute{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11505,7 +11675,7 @@ func (x *Mute) String() string {
 func (*Mute) ProtoMessage() {}
 
 func (x *Mute) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11518,7 +11688,7 @@ func (x *Mute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mute.ProtoReflect.Descriptor instead.
 func (*Mute) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *Mute) GetCode() string {
@@ -11615,7 +11785,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	" \x01(\fR\x06ticket\"/\n" +
 	"\aPGEpoch\x12\x0e\n" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\rR\x05epoch\"\xdc\b\n" +
+	"\x05epoch\x18\x02 \x01(\rR\x05epoch\"\xf8\b\n" +
 	"\x02Op\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x10\n" +
@@ -11654,7 +11824,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05quota\x18! \x01(\v2\x14.claudefs.wire.QuotaR\x05quota\x12\x1f\n" +
 	"\vcheck_quota\x18\" \x01(\bR\n" +
 	"checkQuota\x12\x14\n" +
-	"\x05claim\x18# \x01(\bR\x05claim\"\xfd\x01\n" +
+	"\x05claim\x18# \x01(\bR\x05claim\x12\x1a\n" +
+	"\bclaimant\x18$ \x01(\rR\bclaimant\"\xfd\x01\n" +
 	"\aCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x1b\n" +
@@ -12187,7 +12358,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"started_ns\x18\a \x01(\x10R\tstartedNs\x12\x1d\n" +
 	"\n" +
-	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xbc\a\n" +
+	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xfa\a\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12'\n" +
 	"\x04node\x18\x02 \x01(\v2\x13.claudefs.wire.NodeR\x04node\x12/\n" +
@@ -12215,7 +12386,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"overtaking\x12\x18\n" +
 	"\areplays\x18\x16 \x01(\bR\areplays\x12-\n" +
 	"\x06replay\x18\x17 \x01(\v2\x15.claudefs.wire.ReplayR\x06replay\x12'\n" +
-	"\x04loss\x18\x18 \x01(\v2\x13.claudefs.wire.LossR\x04loss\x12C\n" +
+	"\x04loss\x18\x18 \x01(\v2\x13.claudefs.wire.LossR\x04loss\x12<\n" +
+	"\fmapped_files\x18) \x03(\v2\x19.claudefs.wire.MappedFileR\vmappedFiles\x12C\n" +
 	"\x0emount_recovery\x18( \x01(\v2\x1c.claudefs.wire.MountRecoveryR\rmountRecovery\"O\n" +
 	"\rMountRecovery\x12\x1f\n" +
 	"\vlost_inodes\x18\x01 \x01(\rR\n" +
@@ -12343,7 +12515,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x12\n" +
 	"\x04slot\x18\x02 \x01(\rR\x04slot\x12\x1d\n" +
 	"\n" +
-	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\"\xd3\x02\n" +
+	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\"\x82\x03\n" +
 	"\x0eHeartbeatReply\x12\x1f\n" +
 	"\vmap_version\x18\x01 \x01(\x04R\n" +
 	"mapVersion\x12\x1f\n" +
@@ -12357,7 +12529,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05share\x18\b \x01(\v2\x18.claudefs.wire.RateLimitR\x05share\x12\x18\n" +
 	"\aabsence\x18\t \x01(\x04R\aabsence\x12\x14\n" +
 	"\x05index\x18\n" +
-	" \x01(\x04R\x05index\"\xce\x01\n" +
+	" \x01(\x04R\x05index\x12-\n" +
+	"\x06breaks\x18\v \x01(\v2\x15.claudefs.wire.BreaksR\x06breaks\"\xce\x01\n" +
 	"\x04Loss\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05files\x18\x02 \x01(\x04R\x05files\x12\x14\n" +
@@ -12366,14 +12539,25 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\frecovery_dir\x18\x05 \x01(\fR\vrecoveryDir\x12\x15\n" +
 	"\x06age_ms\x18\x06 \x01(\x04R\x05ageMs\x12\x1a\n" +
 	"\brepeated\x18\a \x01(\bR\brepeated\x12\x16\n" +
-	"\x06client\x18\b \x01(\fR\x06client\"d\n" +
+	"\x06client\x18\b \x01(\fR\x06client\"\x94\x01\n" +
 	"\x06Replay\x12\x18\n" +
 	"\aabsence\x18\x01 \x01(\x04R\aabsence\x12\x14\n" +
 	"\x05heard\x18\x02 \x01(\x04R\x05heard\x12\x16\n" +
 	"\x06claims\x18\x03 \x03(\x06R\x06claims\x12\x12\n" +
-	"\x04done\x18\x04 \x01(\bR\x04done\"%\n" +
+	"\x04done\x18\x04 \x01(\bR\x04done\x12\x16\n" +
+	"\x06fences\x18\x05 \x01(\bR\x06fences\x12\x16\n" +
+	"\x06fenced\x18\x06 \x01(\x04R\x06fenced\"L\n" +
+	"\n" +
+	"MappedFile\x12\x10\n" +
+	"\x03ino\x18\x01 \x01(\x06R\x03ino\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\x12\x18\n" +
+	"\aclients\x18\x03 \x03(\fR\aclients\"L\n" +
+	"\x06Breaks\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
+	"\x05users\x18\x02 \x03(\rR\x05users\x12\x16\n" +
+	"\x06claims\x18\x03 \x03(\x06R\x06claims\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05brief\x18\x01 \x01(\bR\x05brief\"\xbb\n" +
+	"\x05brief\x18\x01 \x01(\bR\x05brief\"\xf9\n" +
 	"\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
@@ -12406,7 +12590,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05mutes\x18\x1f \x03(\v2\x13.claudefs.wire.MuteR\x05mutes\x12%\n" +
 	"\x0estalled_voters\x18\x14 \x03(\rR\rstalledVoters\x12B\n" +
 	"\x0esession_faults\x18\x15 \x03(\v2\x1b.claudefs.wire.SessionFaultR\rsessionFaults\x12+\n" +
-	"\x06losses\x18\x19 \x03(\v2\x13.claudefs.wire.LossR\x06losses\x12/\n" +
+	"\x06losses\x18\x19 \x03(\v2\x13.claudefs.wire.LossR\x06losses\x12<\n" +
+	"\fmapped_files\x18) \x03(\v2\x19.claudefs.wire.MappedFileR\vmappedFiles\x12/\n" +
 	"\aoutages\x18\x1c \x03(\v2\x15.claudefs.wire.OutageR\aoutages\x12#\n" +
 	"\rmetadata_full\x18\x16 \x01(\bR\fmetadataFull\x12+\n" +
 	"\x11failing_schedules\x18\x17 \x01(\rR\x10failingSchedules\x12)\n" +
@@ -12663,7 +12848,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 129)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 131)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),      // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),          // 1: claudefs.wire.Backup.Action
@@ -12760,46 +12945,48 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*HeartbeatReply)(nil),      // 92: claudefs.wire.HeartbeatReply
 	(*Loss)(nil),                // 93: claudefs.wire.Loss
 	(*Replay)(nil),              // 94: claudefs.wire.Replay
-	(*StatusRequest)(nil),       // 95: claudefs.wire.StatusRequest
-	(*StatusReply)(nil),         // 96: claudefs.wire.StatusReply
-	(*FileBackup)(nil),          // 97: claudefs.wire.FileBackup
-	(*Admin)(nil),               // 98: claudefs.wire.Admin
-	(*AdminReply)(nil),          // 99: claudefs.wire.AdminReply
-	(*TopReply)(nil),            // 100: claudefs.wire.TopReply
-	(*OpStats)(nil),             // 101: claudefs.wire.OpStats
-	(*HotDir)(nil),              // 102: claudefs.wire.HotDir
-	(*Trace)(nil),               // 103: claudefs.wire.Trace
-	(*Slow)(nil),                // 104: claudefs.wire.Slow
-	(*SlowOp)(nil),              // 105: claudefs.wire.SlowOp
-	(*OpRecord)(nil),            // 106: claudefs.wire.OpRecord
-	(*OpStage)(nil),             // 107: claudefs.wire.OpStage
-	(*InspectReply)(nil),        // 108: claudefs.wire.InspectReply
-	(*FailedDevice)(nil),        // 109: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),          // 110: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),         // 111: claudefs.wire.ReportShard
-	(*Check)(nil),               // 112: claudefs.wire.Check
-	(*Restripe)(nil),            // 113: claudefs.wire.Restripe
-	(*RestripeReply)(nil),       // 114: claudefs.wire.RestripeReply
-	(*CheckReply)(nil),          // 115: claudefs.wire.CheckReply
-	(*Raft)(nil),                // 116: claudefs.wire.Raft
-	(*Snapshot)(nil),            // 117: claudefs.wire.Snapshot
-	(*SnapshotReply)(nil),       // 118: claudefs.wire.SnapshotReply
-	(*ShardKey)(nil),            // 119: claudefs.wire.ShardKey
-	(*PutShard)(nil),            // 120: claudefs.wire.PutShard
-	(*GetShard)(nil),            // 121: claudefs.wire.GetShard
-	(*ShardRange)(nil),          // 122: claudefs.wire.ShardRange
-	(*GetShardReply)(nil),       // 123: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),        // 124: claudefs.wire.DeleteShards
-	(*ListShards)(nil),          // 125: claudefs.wire.ListShards
-	(*ShardInfo)(nil),           // 126: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil),     // 127: claudefs.wire.ListShardsReply
-	(*SessionFault)(nil),        // 128: claudefs.wire.SessionFault
-	(*FetchState)(nil),          // 129: claudefs.wire.FetchState
-	(*ScheduleFailure)(nil),     // 130: claudefs.wire.ScheduleFailure
-	(*Mute)(nil),                // 131: claudefs.wire.Mute
-	(*Activity)(nil),            // 132: claudefs.wire.Activity
-	(*Outage)(nil),              // 133: claudefs.wire.Outage
-	(*Part)(nil),                // 134: claudefs.wire.Part
+	(*MappedFile)(nil),          // 95: claudefs.wire.MappedFile
+	(*Breaks)(nil),              // 96: claudefs.wire.Breaks
+	(*StatusRequest)(nil),       // 97: claudefs.wire.StatusRequest
+	(*StatusReply)(nil),         // 98: claudefs.wire.StatusReply
+	(*FileBackup)(nil),          // 99: claudefs.wire.FileBackup
+	(*Admin)(nil),               // 100: claudefs.wire.Admin
+	(*AdminReply)(nil),          // 101: claudefs.wire.AdminReply
+	(*TopReply)(nil),            // 102: claudefs.wire.TopReply
+	(*OpStats)(nil),             // 103: claudefs.wire.OpStats
+	(*HotDir)(nil),              // 104: claudefs.wire.HotDir
+	(*Trace)(nil),               // 105: claudefs.wire.Trace
+	(*Slow)(nil),                // 106: claudefs.wire.Slow
+	(*SlowOp)(nil),              // 107: claudefs.wire.SlowOp
+	(*OpRecord)(nil),            // 108: claudefs.wire.OpRecord
+	(*OpStage)(nil),             // 109: claudefs.wire.OpStage
+	(*InspectReply)(nil),        // 110: claudefs.wire.InspectReply
+	(*FailedDevice)(nil),        // 111: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),          // 112: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),         // 113: claudefs.wire.ReportShard
+	(*Check)(nil),               // 114: claudefs.wire.Check
+	(*Restripe)(nil),            // 115: claudefs.wire.Restripe
+	(*RestripeReply)(nil),       // 116: claudefs.wire.RestripeReply
+	(*CheckReply)(nil),          // 117: claudefs.wire.CheckReply
+	(*Raft)(nil),                // 118: claudefs.wire.Raft
+	(*Snapshot)(nil),            // 119: claudefs.wire.Snapshot
+	(*SnapshotReply)(nil),       // 120: claudefs.wire.SnapshotReply
+	(*ShardKey)(nil),            // 121: claudefs.wire.ShardKey
+	(*PutShard)(nil),            // 122: claudefs.wire.PutShard
+	(*GetShard)(nil),            // 123: claudefs.wire.GetShard
+	(*ShardRange)(nil),          // 124: claudefs.wire.ShardRange
+	(*GetShardReply)(nil),       // 125: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),        // 126: claudefs.wire.DeleteShards
+	(*ListShards)(nil),          // 127: claudefs.wire.ListShards
+	(*ShardInfo)(nil),           // 128: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil),     // 129: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),        // 130: claudefs.wire.SessionFault
+	(*FetchState)(nil),          // 131: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil),     // 132: claudefs.wire.ScheduleFailure
+	(*Mute)(nil),                // 133: claudefs.wire.Mute
+	(*Activity)(nil),            // 134: claudefs.wire.Activity
+	(*Outage)(nil),              // 135: claudefs.wire.Outage
+	(*Part)(nil),                // 136: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
@@ -12902,63 +13089,66 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	74,  // 97: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
 	87,  // 98: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
 	52,  // 99: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	132, // 100: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	134, // 100: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
 	94,  // 101: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
 	93,  // 102: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
-	73,  // 103: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
-	74,  // 104: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
-	0,   // 105: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
-	77,  // 106: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
-	77,  // 107: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
-	1,   // 108: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
-	2,   // 109: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
-	84,  // 110: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
-	85,  // 111: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
-	86,  // 112: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
-	61,  // 113: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
-	87,  // 114: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
-	89,  // 115: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
-	52,  // 116: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
-	68,  // 117: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	21,  // 118: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	19,  // 119: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	74,  // 120: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	97,  // 121: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	131, // 122: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
-	128, // 123: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
-	93,  // 124: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
-	133, // 125: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
-	14,  // 126: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
-	130, // 127: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
-	59,  // 128: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
-	58,  // 129: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
-	54,  // 130: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
-	52,  // 131: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
-	101, // 132: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	102, // 133: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	101, // 134: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	105, // 135: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	106, // 136: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	107, // 137: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	110, // 138: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	91,  // 139: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	109, // 140: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	134, // 141: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	119, // 142: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	18,  // 143: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	119, // 144: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	119, // 145: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	122, // 146: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
-	119, // 147: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	119, // 148: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	119, // 149: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	126, // 150: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	90,  // 151: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	152, // [152:152] is the sub-list for method output_type
-	152, // [152:152] is the sub-list for method input_type
-	152, // [152:152] is the sub-list for extension type_name
-	152, // [152:152] is the sub-list for extension extendee
-	0,   // [0:152] is the sub-list for field type_name
+	95,  // 103: claudefs.wire.Heartbeat.mapped_files:type_name -> claudefs.wire.MappedFile
+	73,  // 104: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
+	74,  // 105: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
+	0,   // 106: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
+	77,  // 107: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
+	77,  // 108: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
+	1,   // 109: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
+	2,   // 110: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
+	84,  // 111: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
+	85,  // 112: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
+	86,  // 113: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
+	61,  // 114: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
+	87,  // 115: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
+	89,  // 116: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	52,  // 117: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
+	96,  // 118: claudefs.wire.HeartbeatReply.breaks:type_name -> claudefs.wire.Breaks
+	68,  // 119: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	21,  // 120: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	19,  // 121: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	74,  // 122: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
+	99,  // 123: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
+	133, // 124: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
+	130, // 125: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	93,  // 126: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
+	95,  // 127: claudefs.wire.StatusReply.mapped_files:type_name -> claudefs.wire.MappedFile
+	135, // 128: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	14,  // 129: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
+	132, // 130: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	59,  // 131: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
+	58,  // 132: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
+	54,  // 133: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	52,  // 134: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	103, // 135: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	104, // 136: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	103, // 137: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	107, // 138: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	108, // 139: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	109, // 140: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	112, // 141: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	91,  // 142: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	111, // 143: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	136, // 144: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	121, // 145: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	18,  // 146: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	121, // 147: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	121, // 148: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	124, // 149: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
+	121, // 150: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	121, // 151: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	121, // 152: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	128, // 153: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	90,  // 154: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	155, // [155:155] is the sub-list for method output_type
+	155, // [155:155] is the sub-list for method input_type
+	155, // [155:155] is the sub-list for extension type_name
+	155, // [155:155] is the sub-list for extension extendee
+	0,   // [0:155] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -12974,7 +13164,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   129,
+			NumMessages:   131,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
