@@ -1,5 +1,3 @@
-// Package loss bounds and describes the reports in which clients name the changes that they have
-// accepted and could not commit.
 package loss
 
 import (
@@ -31,7 +29,6 @@ func Text(s string) []byte {
 // Describe returns a printable sentence of bounded length about a client's loss, and the same
 // without the paths and other text from that client.
 func Describe(client string, l *wirepb.Loss) (text, summary string) {
-	quote := func(b []byte) string { return printable.Quote(string(Text(string(b)))) }
 	files := "1 file"
 	if l.Files != 1 {
 		files = fmt.Sprint(l.Files, " files")
@@ -53,3 +50,24 @@ func Describe(client string, l *wirepb.Loss) (text, summary string) {
 	}
 	return text, summary
 }
+
+// MaxMappedFiles bounds the wirepb.MappedFiles of a heartbeat.
+const MaxMappedFiles = 64
+
+// DescribeMapped is like Describe, for a file in which two clients can lose each other's stores.
+func DescribeMapped(f *wirepb.MappedFile) (text, summary string) {
+	var clients []string
+	for _, name := range f.Clients[:min(len(f.Clients), 2)] {
+		clients = append(clients, quote(name))
+	}
+	sentence := func(file string) string {
+		return fmt.Sprintf("clients %s write to %s through mappings without locks, and can lose each other's updates", strings.Join(clients, " and "), file)
+	}
+	summary = sentence("one file")
+	if len(f.Path) == 0 {
+		return summary, summary
+	}
+	return sentence(quote(f.Path)), summary
+}
+
+func quote(b []byte) string { return printable.Quote(string(Text(string(b)))) }
