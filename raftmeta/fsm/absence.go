@@ -63,7 +63,7 @@ func (a absenceTable) raiseWatermark() {
 	a.features().watermark = a.Index
 }
 
-// apply executes an OpReplay, apart from cfs.ReplayRelease.
+// apply executes an OpReplay, apart from the steps that take something from a suspended session.
 func (a absenceTable) apply(op *cfs.Op) cfs.Kind {
 	r, enabled := a.replay(op.Sess)
 	_, suspended := a.Get(schema.SuspensionKey(op.Sess))
@@ -85,9 +85,13 @@ func (a absenceTable) apply(op *cfs.Op) cfs.Kind {
 			return cfs.Busy
 		case !r.Admitted && r.ClaimBroken > op.Index || a.touchedAny(op.Sess, r.Since, op.Value):
 			return cfs.Conflict
+		case a.features().contained && a.touched(op.Sess, r.Since, lockBroken):
+			return cfs.Conflict
 		}
 		r.Admitted = true
 		a.put(op.Sess, r)
+	case cfs.ReplayFence, cfs.ReplayAdmitFenced:
+		return a.applyFenceStep(op, r, suspended)
 	case cfs.ReplayEnd:
 		if !r.Admitted || r.Absence != op.Index {
 			return cfs.Conflict
@@ -125,9 +129,13 @@ func (a absenceTable) uncount() {
 	a.features().watermark = 0
 }
 
-func (a absenceTable) touched(id cfs.SessionID, since, claimID uint64) bool {
-	_, ok := a.Get(schema.TouchedKey(id, since, claimID))
+func (vw *view) touched(id cfs.SessionID, since, claimID uint64) bool {
+	_, ok := vw.Get(schema.TouchedKey(id, since, claimID))
 	return ok
+}
+
+func (a absenceTable) markTouched(id cfs.SessionID, since, claimID uint64) {
+	a.Put(schema.TouchedKey(id, since, claimID), []byte{schema.RecordVersion})
 }
 
 func (a absenceTable) touchedAny(id cfs.SessionID, since uint64, claimIDs []byte) bool {
@@ -148,7 +156,12 @@ func (a absenceTable) clearTouched(id cfs.SessionID) bool {
 	if r := a.absence(id); r.Since != 0 {
 		end = schema.TouchedKey(id, r.Since, 0)
 	}
-	keys, all := a.FirstKeys(schema.TouchedKey(id, 0, 0), end, a.reapable())
+	return a.deleteRange(schema.TouchedKey(id, 0, 0), end) && a.clearBroken(id)
+}
+
+// deleteRange deletes as many rows as the command may, and reports whether none is left.
+func (a absenceTable) deleteRange(from, end []byte) bool {
+	keys, all := a.FirstKeys(from, end, a.reapable())
 	for _, k := range keys {
 		a.Delete(k)
 	}
@@ -173,21 +186,25 @@ func (a absenceTable) noteChange(n *schema.Inode, aspects ...schema.Aspect) {
 }
 
 // noteEntry records that the command adds or removes an entry of dir, which the caller then stores.
-// claimant is that of the entry that it removes, or 0.
-func (a absenceTable) noteEntry(dir *schema.Inode, name string, claimant cfs.SessionID) {
+// claimant is that of the entry that it removes, or zero.
+func (a absenceTable) noteEntry(dir *schema.Inode, name string, claimant schema.Claimant) {
 	if !a.features().replay {
 		return
 	}
 	dir.Entries.Record(a.sess, unixSeconds(a.stamp))
 	a.noteChange(dir, schema.Data)
 	// The claimant may be cut off already, although it is not suspended yet.
-	if claimant != 0 && claimant != a.sess {
-		if r, ok := a.replay(claimant); ok && r.ClaimBroken != a.Index {
+	if id := claimant.Session; id != 0 && id != a.sess {
+		r, replays := a.replay(id)
+		if replays && r.ClaimBroken != a.Index {
 			r.ClaimBroken = a.Index
-			a.put(claimant, r)
+			a.put(id, r)
+		}
+		if replays && a.features().contained {
+			a.noteBroken(id, uint64(claimant.User))
 		}
 	}
-	a.touch(dir, name, claimant)
+	a.touch(dir, name, claimant.Session)
 }
 
 // touch records a name for the absent sessions that had a directory's lease, and so may have
@@ -198,7 +215,7 @@ func (a absenceTable) touch(dir *schema.Inode, name string, except cfs.SessionID
 			continue
 		}
 		if r := a.absence(id); r.Since != 0 {
-			a.Put(schema.TouchedKey(id, r.Since, cfs.ClaimID(dir.Ino, name)), []byte{schema.RecordVersion})
+			a.markTouched(id, r.Since, cfs.ClaimID(dir.Ino, name))
 		}
 	}
 }

@@ -15,21 +15,29 @@ const (
 	indexBatch = 1024
 )
 
+// claimantOf returns the claimant of the entry that an operation adds.
+func (t *tx) claimantOf(op *cfs.Op) (c schema.Claimant) {
+	if op.Claim && t.features().replay {
+		c.Session = t.sess
+	}
+	if op.Claim && t.features().contained {
+		c.User = op.Claimant
+	}
+	return c
+}
+
 // setEntry makes a free name resolve to n. The caller stores dir, as after the next two functions.
-func (t *tx) setEntry(dir *schema.Inode, name string, n *schema.Inode, claim bool) {
-	t.replaceEntry(dir, name, nil, n, claim)
+func (t *tx) setEntry(dir *schema.Inode, name string, n *schema.Inode, by schema.Claimant) {
+	t.replaceEntry(dir, name, nil, n, by)
 }
 
 // replaceEntry makes a name resolve to n. old is what entry has returned for it, or nil.
-func (t *tx) replaceEntry(dir *schema.Inode, name string, old, n *schema.Inode, claim bool) {
-	d := schema.Dirent{Ino: n.Ino, Mode: n.Mode & cfs.ModeType}
+func (t *tx) replaceEntry(dir *schema.Inode, name string, old, n *schema.Inode, by schema.Claimant) {
+	d := schema.Dirent{Ino: n.Ino, Mode: n.Mode & cfs.ModeType, Claimant: by}
 	if t.features().snapshot != 0 {
 		d.Added = t.Index
 	}
-	if claim && t.features().replay {
-		d.Claimant = t.sess
-	}
-	var claimant cfs.SessionID
+	var claimant schema.Claimant
 	if old != nil {
 		claimant = old.Claimant
 	}
@@ -38,7 +46,7 @@ func (t *tx) replaceEntry(dir *schema.Inode, name string, old, n *schema.Inode, 
 }
 
 // deleteEntry removes a name, which has the given claimant.
-func (t *tx) deleteEntry(dir *schema.Inode, name string, claimant cfs.SessionID) {
+func (t *tx) deleteEntry(dir *schema.Inode, name string, claimant schema.Claimant) {
 	t.absences.noteEntry(dir, name, claimant)
 	t.writeEntry(dir.Ino, name, nil)
 }

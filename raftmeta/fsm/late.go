@@ -24,6 +24,8 @@ func (c lateCheck) check(op *cfs.Op) cfs.Kind {
 			return cfs.Superseded
 		}
 		return cfs.KindOK
+	case c.writesFencedFile(op): // Even a write whose caller still waits was made under the lost lock.
+		return cfs.Superseded
 	case !fenced && !op.IsWriteBack():
 		return cfs.KindOK
 	case c.features().readOnly || c.Counter(schema.ReadOnlyChanged) > c.since:

@@ -126,10 +126,10 @@ func (lt *lockTable) endLease(id cfs.SessionID, i cfs.Ino, kind cfs.LockKind) bo
 	return true
 }
 
-// breakLease ends the lease of an absent session. Its client is not admitted if it has locks under
+// breakLease ends the lease of an absent session. Its client must fence the locks that it has under
 // that lease.
 func (lt *lockTable) breakLease(id cfs.SessionID, i cfs.Ino, kind cfs.LockKind) {
 	if since := lt.absence(id).Since; since != 0 && normalizeLock(&cfs.Lock{Kind: kind}) == cfs.KindOK && lt.endLease(id, i, kind) {
-		lt.Put(schema.TouchedKey(id, since, cfs.LockClaimID(i, kind)), []byte{schema.RecordVersion})
+		absenceTable{lt.command}.markTouched(id, since, cfs.LockClaimID(i, kind))
 	}
 }

@@ -39,7 +39,7 @@ func (mg *merger) mergeLink(n *schema.Inode) cfs.Kind {
 	if n.IsDir() {
 		n.Parent, to.Nlink = to.Ino, to.Nlink+1
 	}
-	mg.setEntry(to, l.Name, n, false)
+	mg.setEntry(to, l.Name, n, schema.Claimant{})
 	mg.storeLink(n, cfs.Link{Dir: l.Dir, Name: l.Name, ID: l.ID, Version: l.Version})
 	mg.touch(to)
 	return cfs.KindOK

@@ -85,7 +85,7 @@ func (t *tx) create(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if k != cfs.KindOK {
 		return k
 	}
-	t.setEntry(dir, op.Name, n, op.Claim)
+	t.setEntry(dir, op.Name, n, t.claimantOf(op))
 	t.addLink(n, op.Dir, op.Name)
 	t.touch(n)
 	t.changedDir(dir, res)
@@ -225,7 +225,7 @@ func (t *tx) link(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		t.dropHolds(n.Ino)
 	}
 	n.Nlink++
-	t.setEntry(dir, op.Name, n, op.Claim)
+	t.setEntry(dir, op.Name, n, t.claimantOf(op))
 	t.addLink(n, op.Dir, op.Name)
 	t.touchQueued(n, op.AtNS > 0 && t.features().delegates)
 	t.changedDir(dir, res)
@@ -462,7 +462,7 @@ func (t *tx) replace(op *cfs.Op, mv move) cfs.Kind {
 		mv.src.Parent = mv.to.Ino
 	}
 	t.deleteEntry(mv.from, op.Name, mv.src.Claimant)
-	t.replaceEntry(mv.to, op.NewName, mv.dst, mv.src, op.Claim)
+	t.replaceEntry(mv.to, op.NewName, mv.dst, mv.src, t.claimantOf(op))
 	t.moveLink(mv.src, op.Dir, op.Name, op.NewDir, op.NewName)
 	t.moved(mv.src, mv.from.Volume, mv.to)
 	t.touchQueued(mv.src, op.AtNS > 0 && t.Level() >= cfs.LevelCheckpoints)
@@ -495,8 +495,8 @@ func (t *tx) exchange(op *cfs.Op, mv move) cfs.Kind {
 		into.Nlink++
 		out.Nlink--
 	}
-	t.replaceEntry(mv.from, op.Name, mv.src, mv.dst, false)
-	t.replaceEntry(mv.to, op.NewName, mv.dst, mv.src, false)
+	t.replaceEntry(mv.from, op.Name, mv.src, mv.dst, schema.Claimant{})
+	t.replaceEntry(mv.to, op.NewName, mv.dst, mv.src, schema.Claimant{})
 	t.moveLink(mv.src, op.Dir, op.Name, op.NewDir, op.NewName)
 	t.moveLink(mv.dst, op.NewDir, op.NewName, op.Dir, op.Name)
 	t.moved(mv.src, mv.from.Volume, mv.to)

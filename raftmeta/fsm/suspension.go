@@ -40,13 +40,16 @@ func (t *tx) replayStep(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 		return cfs.NoSession
 	}
 	step := cfs.ReplayStep(op.Flags)
-	if step != cfs.ReplayRelease && (step != cfs.ReplayBreakLease || !t.features().delegates) {
+	breaks := step == cfs.ReplayBreakLease && t.features().delegates || step == cfs.ReplayBreakOwner && t.features().contained
+	if step != cfs.ReplayRelease && !breaks {
 		return t.absences.apply(op)
 	}
 	switch _, suspended := t.Get(schema.SuspensionKey(op.Sess)); {
 	case !suspended:
 	case step == cfs.ReplayRelease:
 		t.releaseHolds(op.Sess)
+	case step == cfs.ReplayBreakOwner:
+		t.locks.breakOwner(op.Sess, op.Ino, op.Lock.Kind, op.Lock.Owner)
 	default:
 		t.locks.breakLease(op.Sess, op.Ino, op.Lock.Kind)
 	}

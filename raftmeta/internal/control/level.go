@@ -56,6 +56,9 @@ func CheckLevel(c *cfs.Command, level cfs.Level) error {
 		if op.Kind == cfs.OpSetVolume && op.Flags != 0 || op.Attr.Scratch || op.Attr.LeftOut || op.Enrolled.Token != "" {
 			need = max(need, cfs.LevelPolicies)
 		}
+		if op.Claimant != cfs.AnyUser {
+			need = max(need, cfs.LevelContainment)
+		}
 		if need > level {
 			return cfs.Errorf(op.Kind.String(), cfs.Unsupported,
 				`needs feature level %d, but the cluster is at level %d: upgrade every server, then run "cfs admin upgrade finish"`, need, level)

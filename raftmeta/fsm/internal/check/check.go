@@ -216,6 +216,12 @@ func (c *checker) absences() {
 			c.fault("changed entry %x belongs to no absence", k)
 		}
 	})
+	c.sized(schema.PrefixBroken, 17, func(k, v []byte) {
+		id := cfs.SessionID(schema.Uint64(k[1:]))
+		if _, ok := schema.DecodeBroken(k, v); !ok || c.sessions[id] == nil && !c.has(schema.EndedKey(id)) {
+			c.fault("broken claim %x is invalid, or belongs to no session", k)
+		}
+	})
 }
 
 // acl checks that an ACL is canonical and matches its inode.

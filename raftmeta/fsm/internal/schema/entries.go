@@ -12,12 +12,21 @@ type Dirent struct {
 	Mode uint32 // type bits
 	// Added is the log index at which the entry was written, or 0 if no snapshot existed then.
 	Added uint64
-	// Claimant is the session that added the entry with cfs.Op.Claim, or 0.
-	Claimant cfs.SessionID
+	// Claimant is zero unless the entry was added with cfs.Op.Claim.
+	Claimant Claimant
 }
 
-// isClaimed is set in the stored mode of an entry that has a claimant.
-const isClaimed = 1
+// Claimant is the session that has claimed a name, and the user on whose behalf.
+type Claimant struct {
+	Session cfs.SessionID
+	User    cfs.User
+}
+
+// These bits of an entry's stored mode say which fields of its Claimant follow.
+const (
+	isClaimed    = 1
+	hasClaimUser = 2
+)
 
 // DirentKey returns the key of a directory entry.
 func DirentKey(dir cfs.Ino, name string) []byte {
@@ -32,11 +41,16 @@ func EncodeDirent(v Dirent) []byte { return newEncoder(12).Dirent(v) }
 // Dirent encodes a directory entry.
 func (e *Encoder) Dirent(v Dirent) []byte {
 	e.u64(uint64(v.Ino))
-	if v.Claimant == 0 {
+	switch {
+	case v.Claimant.Session == 0:
 		e.u32(v.Mode)
-	} else {
+	case v.Claimant.User == cfs.AnyUser:
 		e.u32(v.Mode | isClaimed)
-		e.uvarint(uint64(v.Claimant))
+		e.uvarint(uint64(v.Claimant.Session))
+	default:
+		e.u32(v.Mode | isClaimed | hasClaimUser)
+		e.uvarint(uint64(v.Claimant.Session))
+		e.u32(uint32(v.Claimant.User))
 	}
 	if v.Added != 0 {
 		e.u64(v.Added)
@@ -49,8 +63,12 @@ func DecodeDirent(b []byte) (Dirent, bool) {
 	d := newDecoder(b)
 	v := Dirent{Ino: cfs.Ino(d.u64()), Mode: d.u32()}
 	if v.Mode&isClaimed != 0 {
-		v.Mode, v.Claimant = v.Mode&^isClaimed, cfs.SessionID(d.uvarint())
-		d.bad = d.bad || v.Claimant == 0
+		v.Mode, v.Claimant.Session = v.Mode&^isClaimed, cfs.SessionID(d.uvarint())
+		d.bad = d.bad || v.Claimant.Session == 0
+	}
+	if v.Claimant.Session != 0 && v.Mode&hasClaimUser != 0 {
+		v.Mode, v.Claimant.User = v.Mode&^hasClaimUser, cfs.User(d.u32())
+		d.bad = d.bad || v.Claimant.User == cfs.AnyUser
 	}
 	if len(d.b) > 0 {
 		v.Added = d.u64()

@@ -26,7 +26,7 @@ type Inode struct {
 	Changes *Changes
 
 	// Claimant is that of the directory entry by which the inode was found. It is not stored.
-	Claimant cfs.SessionID
+	Claimant Claimant
 
 	// Was has the values of the stored row, for comparison with the new ones.
 	Was struct {

@@ -45,6 +45,34 @@ func TouchedKey(id cfs.SessionID, since, claimID uint64) []byte {
 	return binary.BigEndian.AppendUint64(key2(PrefixTouched, uint64(id), since), claimID)
 }
 
+// Broken records that another session has removed an entry that a user had claimed, or has taken
+// the locks of an owner.
+type Broken struct {
+	ID    uint64 // a cfs.User or a cfs.OwnerClaimID
+	Index uint64 // of the log, when that last happened
+}
+
+// BrokenKey returns the key of a Broken.
+func BrokenKey(session cfs.SessionID, id uint64) []byte {
+	return key2(PrefixBroken, uint64(session), id)
+}
+
+// Broken encodes the value of a Broken.
+func (e *Encoder) Broken(index uint64) []byte {
+	e.u64(index)
+	return e.b
+}
+
+// DecodeBroken decodes a Broken.
+func DecodeBroken(key, val []byte) (Broken, bool) {
+	if len(key) != 1+8+8 {
+		return Broken{}, false
+	}
+	d := newDecoder(val)
+	b := Broken{ID: Uint64(key[9:]), Index: d.u64()}
+	return b, d.ok()
+}
+
 // LastChange is the last change of something, and the last one by any other session than that.
 type LastChange struct {
 	By, OtherBy cfs.SessionID

@@ -39,6 +39,7 @@ const (
 	PrefixConsumer     = 'c' // name: a reader of the journal
 	PrefixCookie       = 'd' // directory, cookie, name: entries in cookie order
 	PrefixTouched      = 'e' // session, absence, claim ID: another session has changed that entry
+	PrefixBroken       = 'f' // session, user or lock owner: another session has broken its claim
 	PrefixRangeHolder  = 'g' // session, inode: it may hold range leases
 	PrefixHeldBy       = 'h' // session, inode: index of PrefixHold
 	PrefixInos         = 'i' // session: granted inode numbers
@@ -115,6 +116,7 @@ var tables = [256]table{
 	PrefixWalk:         {cfs.LevelVolumes, false, value(DecodeBytes)},
 	PrefixXattrVersion: {cfs.LevelReplication, false, value(DecodeVersion)},
 	PrefixImageIndex:   {cfs.LevelVolumes, false, empty},
+	PrefixBroken:       {cfs.LevelContainment, false, keyed(DecodeBroken)},
 	PrefixCutQueue:     {cfs.LevelContainment, false, empty},
 }
 
