@@ -123,6 +123,7 @@ func (v *survey) runChecks() Health {
 	h.limit("metadata replicas", func() { h.checkReplicas(v) })
 	h.limit("links and clients", func() { h.checkLinks(v) })
 	h.limit("clients with losses", func() { h.checkLosses(v) })
+	h.limit("files with unsafe mappings", func() { h.checkMappedFiles(v) })
 	h.limit("fault injection", func() { h.checkFaultInjection(v) })
 	h.checkDevices(v)
 	h.checkJobSpace(v.State)

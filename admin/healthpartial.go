@@ -68,6 +68,14 @@ func (h *Health) checkLosses(v *survey) {
 	}
 }
 
+// checkMappedFiles warns of the files that several clients write through mappings without locks.
+func (h *Health) checkMappedFiles(v *survey) {
+	for _, f := range v.Reply.MappedFiles {
+		text, summary := loss.DescribeMapped(f)
+		h.report(healthcheck.UnsafeSharedMapping, "%s", text).Summary = summary
+	}
+}
+
 // checkFaultInjection warns of servers whose I/O and clock a test can disturb.
 func (h *Health) checkFaultInjection(v *survey) {
 	for _, server := range v.servers {

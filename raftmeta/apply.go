@@ -269,7 +269,7 @@ func (f *effects) note(cmd *cfs.Command, reply *cfs.Reply) {
 		case cfs.OpExpireSession:
 			f.sessions = append(f.sessions, sessionChange{id: op.Sess, ended: true})
 		case cfs.OpSuspendSession, cfs.OpReplay:
-			if f.replays = append(f.replays, op.Sess); op.Ino != 0 { // It breaks a lock lease.
+			if f.replays = append(f.replays, op.Sess); op.Ino != 0 { // It breaks locks or a lock lease.
 				f.locks = append(f.locks, op.Ino)
 			}
 		}

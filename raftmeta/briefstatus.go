@@ -21,8 +21,9 @@ func (n *Node) serveStatus(r *wire.Request) (wire.Response, error) {
 	}
 	status := n.status(m.Brief)
 	seesAllFiles := func(role cfs.Role) bool { return role == cfs.RoleAdmin || role == cfs.RoleStorage }
-	if len(status.Losses) > 0 && auth.CheckRole(n.Map(), r.Peer, "status", seesAllFiles) != nil {
+	if len(status.Losses)+len(status.MappedFiles) > 0 && auth.CheckRole(n.Map(), r.Peer, "status", seesAllFiles) != nil {
 		status.Losses = redactLosses(status.Losses, r.Peer)
+		status.MappedFiles = redactMappedFiles(status.MappedFiles, r.Peer)
 	}
 	seesHealth := func(role cfs.Role) bool { return seesAllFiles(role) || role == cfs.RoleMonitor }
 	if len(status.Mutes) > 0 && auth.CheckRole(n.Map(), r.Peer, "status", seesHealth) != nil {

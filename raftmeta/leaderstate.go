@@ -65,6 +65,7 @@ type leaderState struct {
 	atimes   atimeFilter
 	replays  replayKeeper
 	losses   lossLog
+	mapped   mappedFiles
 	reaper   *reaper
 
 	lockLeases lockLeases

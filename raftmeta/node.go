@@ -236,6 +236,7 @@ func (n *Node) status(brief bool) *wirepb.StatusReply {
 			n.log.Warn("cannot check the grants and tokens", "err", err)
 		}
 		r.Outages, r.Scans, r.Losses = ls.topology.Outages(), ls.scans.Progress(time.Now()), ls.losses.recent(time.Now())
+		r.MappedFiles = ls.mapped.shared(time.Now())
 	}
 	r.Map = wire.StatusMapToPB(m, brief)
 	err := n.state.view(func(v kv.View) error {

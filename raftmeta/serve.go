@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/raftmeta/internal/admission"
 	"github.com/claudefs/claudefs/raftmeta/internal/auth"
@@ -224,10 +225,11 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 // sessionBeat handles the heartbeat of a session that has been renewed, and goes on.
 func (n *Node) sessionBeat(ctx context.Context, ls *leaderState, m *wirepb.Heartbeat, p *wire.Peer, arrived time.Time) (*wirepb.HeartbeatReply, error) {
 	id := cfs.SessionID(m.Session)
+	m.MappedFiles = m.MappedFiles[:min(len(m.MappedFiles), loss.MaxMappedFiles)]
 	if err := confine(n, p, (*tenants.Gate).Heartbeat, m); err != nil {
 		return nil, err
 	}
-	absence, err := ls.replays.beat(ctx, m)
+	absence, breaks, err := ls.replays.beat(ctx, m)
 	if err != nil {
 		return nil, err
 	}
@@ -243,6 +245,9 @@ func (n *Node) sessionBeat(ctx context.Context, ls *leaderState, m *wirepb.Heart
 	if m.Loss != nil && (p == nil || !ls.losses.add(id, p.Name, m.Loss, arrived)) {
 		m.Loss = nil // It needs no event.
 	}
+	if len(m.MappedFiles) > 0 && p != nil {
+		ls.mapped.add(id, p.Name, m.MappedFiles, arrived)
+	}
 	n.cfg.observeHeartbeat(m, p)
 	ls.sessions.noteUnreachable(id, m.Unreachable, n.Map())
 	grant, err := ls.reserve(ctx, id, m.Space)
@@ -255,6 +260,7 @@ func (n *Node) sessionBeat(ctx context.Context, ls *leaderState, m *wirepb.Heart
 	}
 	return &wirepb.HeartbeatReply{
 		Space: grant, Share: wire.RateLimitToPB(share), Epoch: epoch, LeaseMs: uint32(n.cfg.LeaseTime.Milliseconds()), Absence: absence,
+		Breaks: breaks,
 	}, nil
 }
 

@@ -37,9 +37,9 @@ const (
 // heartbeat resumes it. Both steps go through the log, so that a new leader neither waits for a
 // suspended session nor ends a resumed one early.
 //
-// A suspended session ends after Config.SessionLimit, or when another client needs one of its
-// locks. If its client can replay, it is absent (see replayKeeper), and gives up its leases and
-// space without ending. Otherwise it keeps them, and ends when another client needs them.
+// A suspended session ends after Config.SessionLimit. If its client can replay, it is absent (see
+// replayKeeper), and gives up its leases, its space and its contested locks without ending.
+// Otherwise it keeps them, and ends when another client needs them.
 type sessionKeeper struct {
 	sessionTable
 	log    control.Log
@@ -238,36 +238,6 @@ func (k *sessionKeeper) holdsScarceSpace(id cfs.SessionID, low bool) (scarce boo
 		return err
 	})
 	return scarce && err == nil // The store reports its own damage.
-}
-
-// breakLocks ends the suspended sessions whose locks conflict with one that a session asks for. An
-// absent session loses only its lock lease, which its client may not be using.
-func (k *sessionKeeper) breakLocks(ctx context.Context, id cfs.SessionID, i cfs.Ino, wanted cfs.Lock) error {
-	if !k.anySuspended.Load() || wanted.Type == cfs.LockNone {
-		return nil
-	}
-	reasons := map[cfs.SessionID]string{}
-	wanted.Session = id
-	var breaks []cfs.Op
-	err := k.log.View(func(v fsm.Reader) error {
-		conflicts, _, err := fsm.LocksAgainst(v, i, wanted)
-		leases, leasesErr := fsm.LockLeasesAgainst(v, i, wanted)
-		for _, l := range leases {
-			if !k.update(l.Session, func(s *liveness) bool { return s.suspended && s.absence != 0 }) {
-				conflicts = append(conflicts, l)
-			} else if len(breaks) < fsm.MaxOps {
-				breaks = append(breaks, cfs.Op{Kind: cfs.OpReplay, Flags: uint32(cfs.ReplayBreakLease), Sess: l.Session, Ino: i, Lock: cfs.Lock{Kind: l.Kind}})
-			}
-		}
-		for _, l := range conflicts {
-			reasons[l.Session] = "another client needs its lock"
-		}
-		return cmp.Or(err, leasesErr)
-	})
-	if delete(reasons, id); err == nil && len(breaks) > 0 {
-		_, err = k.log.Propose(ctx, breaks...)
-	}
-	return cmp.Or(err, k.end(ctx, reasons))
 }
 
 // end ends those of the given sessions that are suspended.

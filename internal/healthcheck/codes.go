@@ -59,6 +59,7 @@ const (
 	ClientLinkDown          Code = "client-link-down"
 	ClientSlow              Code = "client-slow"
 	ClientLostChanges       Code = "client-lost-changes"
+	UnsafeSharedMapping     Code = "unsafe-shared-mapping"
 	ClientVanished          Code = "client-vanished"
 	ServiceVanished         Code = "service-vanished"
 	IndexStopped            Code = "index-stopped"

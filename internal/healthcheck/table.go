@@ -181,6 +181,10 @@ var table = []Check{
 	{Code: ClientLostChanges, Severity: Warning, unmutable: true, Procedure: "../reference/posix.md#lost-writes",
 		Summary: "A client has lost changes.",
 		Action:  "That client's log lists every file. Compare its recovery files with the current ones, or run the job again. This warning ends after an hour."},
+	{Code: UnsafeSharedMapping, Severity: Warning, Procedure: "../reference/posix.md#shared-mappings",
+		Summary: "Two mounts write to one file through mappings without locks.",
+		Action: "Run those programs on one machine, or make them lock the pages that they change. For SQLite, leave WAL mode, and check the database. " +
+			"This warning ends about ten minutes after the writes."},
 	{Code: ClientVanished, Severity: Warning, alert: alertLasting,
 		Summary: "A client fell silent.",
 		Action:  `Check the machines and mount again; writes that were not synced may be lost. "cfs admin forget NAME" ends the warning.`},

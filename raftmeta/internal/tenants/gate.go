@@ -156,10 +156,11 @@ func (g *Gate) Command(c *cfs.Command) (refusal *cfs.Reply, changed bool, err er
 
 // Heartbeat confines the open files that a session reports.
 func (g *Gate) Heartbeat(m *wirepb.Heartbeat) error {
-	if len(m.Opens) == 0 {
+	if len(m.Opens)+len(m.MappedFiles) == 0 {
 		return nil
 	}
 	return inScope(g.log, &g.grant, func(s *fsm.Scope) {
+		m.MappedFiles = slices.DeleteFunc(m.MappedFiles, func(f *wirepb.MappedFile) bool { return s.Mode(cfs.Ino(f.Ino)) <= cfs.GrantReadOnly })
 		var written, read []uint64
 		for n, i := range m.Opens {
 			switch mode := s.Mode(cfs.Ino(i)); {
