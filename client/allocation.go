@@ -85,7 +85,7 @@ func (f *File) deferAllocation(ctx context.Context, keepSize bool, size uint64) 
 	if keepSize {
 		mask = cfs.SetMtimeNow
 	}
-	_, ok := f.n.deferAttrs(mask, &cfs.Attr{Size: size}, size)
+	_, ok := f.n.deferAttrs(f.use.Writer, mask, &cfs.Attr{Size: size}, size)
 	return ok
 }
 

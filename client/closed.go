@@ -8,6 +8,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/commitqueue"
+	"github.com/claudefs/claudefs/internal/loss"
 )
 
 // queueDelay is how long a change of names, or the data of a closed file, waits for others to share
@@ -85,7 +86,7 @@ func (n *inode) updateClosesLocked() {
 	n.closes = slices.DeleteFunc(n.closes, func(c closedData) bool {
 		done := n.dirty.isDone(c.upTo)
 		if done {
-			n.c.queue.Release(c.barrier, nil)
+			n.c.queue.Release(c.barrier, nil, nil)
 		} else {
 			n.c.queue.Resize(c.barrier, n.dirty.bytesBetween(from, c.upTo.seq))
 		}
@@ -96,11 +97,15 @@ func (n *inode) updateClosesLocked() {
 
 // releaseClosesLocked releases all barriers, because their data is lost with an error, or deleted.
 func (n *inode) releaseClosesLocked(lost error) {
+	var users []cfs.User
 	if lost != nil && len(n.closes) > 0 {
-		n.c.incomplete.add(markerDirs(n.ino, n.c.salvage.knownLink), lost)
+		// The ledger comes first, so that a marker meets either the barrier or the entry.
+		dirs := markerDirs(n.ino, n.c.salvage.knownLink)
+		n.c.ledger.Record(loss.Incident{Inodes: []cfs.Ino{n.ino}, Data: true, Dirs: dirs, Closed: true, Writers: n.users.writers(), Cause: lost})
+		users = n.users.writingUsers()
 	}
 	for _, c := range n.closes {
-		n.c.queue.Release(c.barrier, lost)
+		n.c.queue.Release(c.barrier, lost, users)
 	}
 	n.closes = nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/internal/ctxtime"
+	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -33,21 +34,42 @@ func (c *Client) do(ctx context.Context, cred cfs.Cred, ops ...cfs.Op) ([]cfs.Re
 // doIn executes a command in a session, and replaces the session if it has expired. unsure reports
 // that an attempt before the last may have been executed too.
 func (c *Client) doIn(ctx context.Context, s *session.Session, cred cfs.Cred, ops []cfs.Op) (res []cfs.Result, unsure bool, err error) {
-	if err := cmp.Or(c.standIns.Load().Check(ops), c.checkFence(ctx, s, ops)); err != nil {
+	g := &directGuard{c: c, ctx: ctx, session: s, ops: ops, fences: c.fences.count.Load()}
+	if err := cmp.Or(c.standIns.Load().Check(ops), g.Check()); err != nil {
 		return nil, false, err
 	}
-	leave, err := c.queue.Admit(ctx, c.writeBehind.describe(ops))
+	caller, direct := loss.CallerOf(ctx), c.writeBehind.describe(ops)
+	direct.User = caller.User()
+	leave, err := c.queue.Admit(ctx, direct)
+	// The earlier changes have now succeeded or failed, so the ledger knows whether one was lost.
+	if err == nil || cfs.KindOf(err) == cfs.IO || cfs.KindOf(err) == cfs.Superseded {
+		err = cmp.Or(err, c.checkNames(caller, ops))
+	}
+	k := &command{Command: session.Command{Guard: g}, leave: leave}
 	if err != nil {
+		k.leaveQueue()
 		return nil, false, err
 	}
-	return c.execute(ctx, s, cred, ops, leave)
+	return c.execute(ctx, k, s, cred, ops)
 }
 
-// execute is doIn for a command that need not wait for the queue. It calls leave, unless that is
-// nil, when the command can no longer take effect.
-func (c *Client) execute(ctx context.Context, s *session.Session, cred cfs.Cred, ops []cfs.Op, leave func()) (res []cfs.Result, unsure bool, err error) {
-	k, err := c.beginCommand(ctx, s, cred, ops, leave)
-	if err != nil {
+// directGuard is the session.Guard of a command whose caller waits for it.
+type directGuard struct {
+	c       *Client
+	ctx     context.Context
+	session *session.Session
+	ops     []cfs.Op
+	fences  uint64 // userFences.count when the call began
+}
+
+// Check implements session.Guard.
+func (g *directGuard) Check() error {
+	return cmp.Or(g.c.checkFence(g.ctx, g.session, g.ops), g.c.fences.check(loss.CallerOf(g.ctx).User(), g.fences, g.ops))
+}
+
+// execute is doIn for a command that need not wait for the queue.
+func (c *Client) execute(ctx context.Context, k *command, s *session.Session, cred cfs.Cred, ops []cfs.Op) (res []cfs.Result, unsure bool, err error) {
+	if err := c.beginCommand(ctx, k, s, cred, ops); err != nil {
 		return nil, false, err
 	}
 	return c.finishCommand(ctx, k)
@@ -57,22 +79,26 @@ func (c *Client) execute(ctx context.Context, s *session.Session, cred cfs.Cred,
 type command struct {
 	session.Command
 	change *metacache.Change
-	leave  func()
+	leave  func() // from commitqueue.Queue.Admit, or nil
+}
+
+// leaveQueue is called when the command can no longer take effect.
+func (k *command) leaveQueue() {
+	if k.leave != nil {
+		k.leave()
+	}
 }
 
 // beginCommand numbers a command, and tells the cache about it. If it succeeds, the caller must call
 // finishCommand.
-func (c *Client) beginCommand(ctx context.Context, s *session.Session, cred cfs.Cred, ops []cfs.Op, leave func()) (*command, error) {
-	if c.sessions.Ops.Charge(1); leave == nil {
-		leave = func() {}
-	}
-	k := &command{leave: leave}
+func (c *Client) beginCommand(ctx context.Context, k *command, s *session.Session, cred cfs.Cred, ops []cfs.Op) error {
+	c.sessions.Ops.Charge(1)
 	if err := c.sessions.Begin(ctx, &k.Command, s, cred, ops); err != nil {
-		leave()
-		return nil, err
+		k.leaveQueue()
+		return err
 	}
 	k.change = c.cache.Begin(c.local.grant(s), ops, c.local.name)
-	return k, nil
+	return nil
 }
 
 // finishCommand is the rest of doIn.
@@ -82,7 +108,7 @@ func (c *Client) finishCommand(ctx context.Context, k *command) (res []cfs.Resul
 		c.fence(k)
 		return nil, unsure, err
 	}
-	defer k.leave()
+	defer k.leaveQueue()
 	c.ended(k.change, reply)
 	if reply.Kind == cfs.NoSession {
 		if err = c.sessions.Replace(ctx, k.In); err != nil {
@@ -116,7 +142,7 @@ func (c *Client) ended(ch *metacache.Change, reply *cfs.Reply) {
 // fence settles a command whose outcome is unknown. Until it can no longer take effect, its keys
 // miss the cache and nothing is queued for its inodes.
 func (c *Client) fence(k *command) {
-	ch, leave := k.change, k.leave
+	ch, leave := k.change, k.leaveQueue
 	if c.ctx.Err() != nil || ch.Empty() {
 		leave()
 		return
@@ -171,7 +197,7 @@ func (c *Client) askLeased(ctx context.Context, q *cfs.Query) (*cfs.Answer, meta
 
 // askWithLeases is askLeased without the SnapshotLease.
 func (c *Client) askWithLeases(ctx context.Context, q *cfs.Query) (*cfs.Answer, metacache.Grant, error) {
-	defer c.queue.NoteQuery(time.Now())
+	defer c.ledger.NoteQuery(time.Now())
 	// Wait before the grant is taken: queued operations that commit after that would void it.
 	if err := c.queue.AwaitQuery(ctx, q); err != nil {
 		return nil, metacache.Grant{}, err
@@ -185,7 +211,7 @@ func (c *Client) askWithLeases(ctx context.Context, q *cfs.Query) (*cfs.Answer, 
 
 // ask sends a query after the queued operations that it depends on; see session.Conn.Query.
 func (c *Client) ask(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
-	defer c.queue.NoteQuery(time.Now())
+	defer c.ledger.NoteQuery(time.Now())
 	if err := c.queue.AwaitQuery(ctx, q); err != nil {
 		return nil, err
 	}

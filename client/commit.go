@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/commitqueue"
 	"github.com/claudefs/claudefs/client/internal/metacache"
+	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/internal/optrace"
 )
 
@@ -29,6 +30,17 @@ type commit struct {
 	returnsLease bool
 	baseGen      uint64            // of the attributes that it was built from
 	change       *metacache.Change // set if it is in the queue
+}
+
+// newCommand returns a command that sends the commit outside the queue.
+func (w *commit) newCommand() *command { return &command{Command: session.Command{Guard: w}} }
+
+// Check implements session.Guard.
+func (w *commit) Check() error {
+	if w.n.c.fences.count.Load() == 0 {
+		return nil
+	}
+	return w.n.c.queue.Fenced(&w.Entry)
 }
 
 // advanceLocked starts the inode's next commit, if there is one.
@@ -136,7 +148,7 @@ func (n *inode) queueLocked(w *commit) {
 	c.wg.Go(func() {
 		ctx, end := c.conn.BeginTrace(optrace.Commit, n.ino)
 		c.stats.commits.Add(1)
-		res, _, err := c.execute(ctx, w.Session, cfs.Cred{}, w.Ops, nil)
+		res, _, err := c.execute(ctx, w.newCommand(), w.Session, cfs.Cred{}, w.Ops)
 		end(err)
 		w.finish(res, err)
 	})
@@ -159,8 +171,8 @@ func (n *inode) commitOnThreadLocked(ctx context.Context, w *commit) bool {
 	}
 	noWait, cancel := context.WithCancel(context.Background())
 	cancel()
-	k, err := c.beginCommand(noWait, w.Session, cfs.Cred{}, w.Ops, nil)
-	if err != nil {
+	k := w.newCommand()
+	if c.beginCommand(noWait, k, w.Session, cfs.Cred{}, w.Ops) != nil {
 		return false
 	}
 	defer optrace.From(ctx).Since(optrace.Commit, time.Now())
@@ -233,7 +245,7 @@ func (w *commit) examine(err error) ([]cfs.Result, error) {
 		}
 		send := func(ops ...cfs.Op) ([]cfs.Result, error) {
 			c.stats.commits.Add(1)
-			res, _, err := c.execute(c.ctx, w.Session, cfs.Cred{}, ops, nil)
+			res, _, err := c.execute(c.ctx, w.newCommand(), w.Session, cfs.Cred{}, ops)
 			return res, err
 		}
 		res, err := commitSplit(w.Ops[0], send)
@@ -267,6 +279,12 @@ func commitSplit(op cfs.Op, send func(...cfs.Op) ([]cfs.Result, error)) ([]cfs.R
 
 // doneLocked removes what a commit has completed or lost, and prepares the rest for a retry.
 func (n *inode) doneLocked(w *commit, err error) {
+	if err != nil && w.Check() != nil {
+		// The fence has recorded the loss. Later writes are not part of it.
+		n.chunksDoneLocked(w.chunks, nil)
+		n.dirty.finishAttrs()
+		return
+	}
 	if errors.Is(err, cfs.Superseded) {
 		n.supersededLocked(w, err)
 		return

@@ -93,11 +93,13 @@
 // # Outages
 //
 // After an outage of 10 s, others no longer wait for the session's leases. The client then replays
-// what it has buffered, and loses only what conflicts with their changes (replay.go).
+// what it has buffered, and loses only what conflicts with their changes (replay.go). If they have
+// taken a lock or broken a claim, it first drops the changes of that user (userfence.go). If the
+// front end has not named the user, the session ends instead; see also [Client.WatchLocks].
 //
-// Every handle of a file that had locks in an expired session fails writes with EIO until it is
-// closed, and each lock owner's next request fails once. Data stored through a mapping is not
-// written in a later session either; see [Origin].
+// Every handle of a file that has lost a lock fails writes with EIO until it is closed, and the
+// owner's next request fails once. Data that was stored through a mapping before a fence or in an
+// earlier session is not written either; see [Origin]. Package loss decides which later calls fail.
 //
 // # Write-back invariants
 //

@@ -13,6 +13,7 @@ import (
 	"github.com/claudefs/claudefs/client/internal/restripe"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
+	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -184,8 +185,8 @@ func HasInodeNumbers(c *Client) bool { return c.writeBehind.inos.peek(c.sessions
 
 // OverflowLostNames fills the record of directories whose queued changes were lost.
 func OverflowLostNames(c *Client) {
-	for i := range cfs.Ino(maxLostNames) {
-		c.writeBehind.lostNames.add(1<<40+i, cfs.E("commit", cfs.NoSession, nil))
+	for i := range cfs.Ino(loss.MaxEntries / 2) {
+		c.ledger.Record(loss.Incident{Inodes: []cfs.Ino{1<<40 + i}, Cause: cfs.NoSession})
 	}
 }
 

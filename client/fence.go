@@ -19,6 +19,9 @@ type Origin struct {
 	Deferred bool
 	// MtimeNS is when the application wrote the data. Zero means now.
 	MtimeNS int64
+	// Mapped marks Deferred data that may have been stored through a mapping. The cluster's status
+	// warns if two clients write such data to one file without locks.
+	Mapped bool
 }
 
 // OriginKey is the context key of an *Origin.
@@ -35,11 +38,11 @@ func (f *File) origin(ctx context.Context) Origin {
 func (n *inode) fencedLocked(o Origin, s *session.Session) error {
 	switch _, lostAt := n.state.LocksLost(); {
 	case o.Opened.Before(lostAt):
-		return cfs.Errorf("write", cfs.NoSession, "the file's locks were lost with the session: close and reopen it")
+		return cfs.Errorf("write", cfs.NoSession, "the file's locks were lost during an outage: close and reopen it")
 	case o.Deferred && o.Opened.Before(s.ReplacedAt):
 		return cfs.Errorf("write back", cfs.NoSession, "the session expired while the file was open: close and reopen it")
 	case o.Deferred && o.Opened.Before(n.supersededAt):
-		return cfs.Errorf("write back", cfs.Superseded, "another client changed the file while this one was cut off: close and reopen it")
+		return cfs.Errorf("write back", cfs.Superseded, "another client changed the file or took a lock while this one was cut off: close and reopen the file")
 	}
 	return nil
 }

@@ -23,6 +23,10 @@ type File struct {
 	// a write last reported one, and when Sync did.
 	before, reported, synced uint64
 
+	// use is what OpenedBy has said, if named is set.
+	use   fileUse
+	named bool
+
 	accessNoted atomic.Bool // something was read
 
 	history    writeHistory
@@ -66,6 +70,9 @@ func (c *Client) Open(ctx context.Context, i cfs.Ino, flags int) (*File, error) 
 	}
 	if err == nil && f.writes() { // Its writes must not count as older than an absence that is over.
 		c.sessions.AwaitHeartbeat(ctx)
+	}
+	if err == nil && f.writes() && !isDeferred(ctx) { // The replay itself waits for deferred data.
+		err = c.fences.awaitWritable(ctx, i)
 	}
 	if err == nil && f.writes() && f.n.refusesChanges(ctx) && !isDeferred(ctx) {
 		err = cfs.E("open", cfs.ReadOnly, nil)
@@ -128,7 +135,7 @@ func (f *File) Attr(ctx context.Context) (cfs.Attr, error) { return f.c.GetAttr(
 func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 	from := f.origin(ctx)
 	if err := f.checkError(ctx, true); err != nil {
-		f.n.salvageRefused(from, p, off, err)
+		f.n.salvageDeferred(from, p, off, err)
 		return 0, err
 	}
 	if err := f.c.paceWrite(ctx, len(p), from); err != nil {
@@ -142,12 +149,17 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 			return 0, err
 		}
 	}
+	if from.Mapped {
+		f.n.noteMappedWrite(byteRange{off, off + uint64(len(p))})
+	}
 	at := spot{off: off, atEnd: f.appends(), from: from}
 	at.ranged = f.leaseRange(ctx, &at, len(p))
 	n, err := f.n.write(ctx, p, &at)
 	switch {
 	case err != nil:
-		f.n.salvageRefused(from, p, off, err)
+		if isFinalRefusal(err) {
+			f.n.salvageDeferred(from, p, off, err)
+		}
 		if at.tentative && n > 0 && f.n.sync(ctx) != nil {
 			n = 0 // The bytes of a short write must be visible.
 		}
@@ -262,13 +274,19 @@ func (f *File) appends() bool { return f.flags&unix.O_APPEND != 0 }
 
 // end gives back what the handle has of its inode.
 func (f *File) end() {
+	n := f.n
+	n.mu.Lock()
+	n.pruneUsersLocked()
 	if f.writes() {
-		f.n.mu.Lock()
-		f.n.writers--
-		f.n.active = f.n.active && f.n.writers > 0
-		f.n.mu.Unlock()
+		n.writers--
+		n.active = n.active && n.writers > 0
 	}
-	f.c.release(f.n)
+	if f.named {
+		n.countHandleLocked(f.use, -1)
+	}
+	n.pruneUsersLocked()
+	n.mu.Unlock()
+	f.c.release(n)
 }
 
 // Allocate changes the allocation of [off, off+n) as fallocate(2) does: mode 0 and

@@ -157,6 +157,7 @@ func (n *inode) movedLocked() {
 	}
 	n.updateClosesLocked()
 	n.recordLocked(0)
+	n.pruneUsersLocked()
 	n.moved.Notify()
 }
 

@@ -31,7 +31,7 @@ type hold struct {
 func (c *Client) giveUpHold(i cfs.Ino, over func()) {
 	if c.queue.Affects(i) {
 		e := &commitqueue.Entry{
-			Session: c.sessions.Current(), AnyUser: true, Ops: []cfs.Op{{Kind: cfs.OpRelease, Ino: i}}, Inodes: []cfs.Ino{i}, Victim: i, Value: hold{i, over},
+			Session: c.sessions.Current(), NoCred: true, Ops: []cfs.Op{{Kind: cfs.OpRelease, Ino: i}}, Inodes: []cfs.Ino{i}, Victim: i, Value: hold{i, over},
 		}
 		if c.queue.Push(e, func() bool { return true }) {
 			return

@@ -48,6 +48,7 @@ type inode struct {
 	gone       bool // this client has removed its last name
 	dirty      dirtyData
 	errs       writeErrors
+	users      fileUsers
 	record     inodeRecord
 	commit     *commit         // the one that is queued or in flight, or nil
 	closes     []closedData    // oldest first
@@ -60,7 +61,8 @@ type inode struct {
 	allocation allocation
 	queued     queuedState
 	volumeSeen volumeSeen
-	// supersededAt is when the client returned from an absence in which another changed the file.
+	// supersededAt is when the client returned from an absence in which another changed the file, or
+	// after which its writers were fenced. The front end must not write back older data.
 	supersededAt time.Time
 	// rangeRequests is held across the requests that get and return range leases, with no other lock.
 	rangeRequests ctxsync.Mutex

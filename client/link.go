@@ -14,16 +14,12 @@ func (c *Client) Link(ctx context.Context, cred cfs.Cred, i, dir cfs.Ino, name s
 	if retained {
 		defer func() { c.release(n) }()
 	}
-	op := cfs.Op{Kind: cfs.OpLink, Ino: i, Dir: dir, Name: name, Claim: c.claims(ctx)}
-	var a cfs.Attr
-	err := c.incomplete.guard(dir, func() (err error) {
-		var queued bool
-		if a, queued, err = c.writeBehind.link(ctx, cred, op); !queued && err == nil {
-			a, err = c.commitLink(ctx, cred, op, retained && n.orphan.Load())
-		}
-		return err
-	})
-	return a, err
+	op := cfs.Op{Kind: cfs.OpLink, Ino: i, Dir: dir, Name: name}
+	c.claim(ctx, &op)
+	if a, queued, err := c.writeBehind.link(ctx, cred, op); queued || err != nil {
+		return a, err
+	}
+	return c.commitLink(ctx, cred, op, retained && n.orphan.Load())
 }
 
 // commitLink sends an OpLink and waits for its result.

@@ -41,7 +41,7 @@ func newLockTable(c *Client, saved []locks.Saved) *locks.Table {
 // As on Linux, a waiting flock(2) request first releases the owner's own lock, so that two upgrades
 // do not block each other.
 //
-// If the owner's locks were lost with the session, one call returns cfs.NoSession (EIO).
+// If the owner's locks were lost during an outage, one call returns cfs.NoSession (EIO).
 //
 // While no other client wants them, the locks of an open file are granted under a lease, without a
 // request. Locks in a snapshot are always granted, because they have no change to exclude.
@@ -50,6 +50,11 @@ func (c *Client) SetLock(ctx context.Context, i cfs.Ino, l cfs.Lock, wait bool) 
 		return nil
 	}
 	return c.locks.Set(ctx, i, l, wait)
+}
+
+// HoldsLock reports, without a request, whether an owner has a lock on an inode.
+func (c *Client) HoldsLock(i cfs.Ino, kind cfs.LockKind, owner uint64) bool {
+	return c.inodes.has(i, coherence.LocalLocks) || c.locks.Holds(i, kind, owner)
 }
 
 // ReleaseOwner removes all locks of an owner on an inode, without a request if it has none. It

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	losses "github.com/claudefs/claudefs/internal/loss"
+	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/internal/notify"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -40,18 +40,18 @@ func (r *lossReport) add(changes []reportedLoss) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	l := &wirepb.Loss{Cause: losses.Text(changes[0].cause.Error())}
+	l := &wirepb.Loss{Cause: loss.Text(changes[0].cause.Error())}
 	if r.loss != nil && !r.loss.Repeated {
 		l = proto.CloneOf(r.loss)
 	}
 	seen := map[string]bool{}
 	for _, lost := range changes {
 		if !seen[lost.path] {
-			if seen[lost.path], l.Files = true, l.Files+1; len(l.Paths) < losses.MaxPaths {
-				l.Paths = append(l.Paths, losses.Text(lost.path))
+			if seen[lost.path], l.Files = true, l.Files+1; len(l.Paths) < loss.MaxPaths {
+				l.Paths = append(l.Paths, loss.Text(lost.path))
 			}
 		}
-		l.RecoveryDir = losses.Text(cmp.Or(lost.recoveryDir, string(l.RecoveryDir)))
+		l.RecoveryDir = loss.Text(cmp.Or(lost.recoveryDir, string(l.RecoveryDir)))
 	}
 	l.Number = r.loss.GetNumber() + 1
 	r.loss, r.at = l, time.Now()
@@ -64,7 +64,7 @@ func (r *lossReport) next(newEpoch bool) *wirepb.Loss {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	age := time.Since(r.at)
-	if r.loss == nil || r.loss.Repeated && (!newEpoch || age > losses.Memory) {
+	if r.loss == nil || r.loss.Repeated && (!newEpoch || age > loss.Memory) {
 		return nil
 	}
 	l := proto.CloneOf(r.loss)

@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/client/internal/metacache"
+	"github.com/claudefs/claudefs/internal/loss"
 )
 
 // Lookup finds a name in a directory.
@@ -122,6 +123,11 @@ func (c *Client) SetAttr(ctx context.Context, cred cfs.Cred, i cfs.Ino, mask cfs
 	if !cred.Enforce {
 		c.fileLeases.want(ctx, i)
 	}
+	if mask&cfs.SetSize != 0 && !isDeferred(ctx) {
+		if err := c.fences.awaitWritable(ctx, i); err != nil {
+			return cfs.Attr{}, err
+		}
+	}
 	n := c.inodes.find(i)
 	if mask&cfs.SetSize != 0 && (n == nil || !n.leaseOutstanding() && !n.isOpen()) {
 		// Other clients may have buffered earlier writes. An open makes them commit.
@@ -139,7 +145,7 @@ func (c *Client) SetAttr(ctx context.Context, cred cfs.Cred, i cfs.Ino, mask cfs
 		return c.change(ctx, cred, op)
 	}
 	if !op.CheckQuota && !cred.Enforce && !n.refusesChanges(ctx) {
-		if out, ok := n.deferAttrs(mask, &a, 0); ok {
+		if out, ok := n.deferAttrs(loss.CallerOf(ctx).Writer(), mask, &a, 0); ok {
 			return out, nil
 		}
 	}
@@ -185,41 +191,45 @@ func (c *Client) change(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Attr
 // link to target. If exclusive is false, it returns an existing regular file unchanged.
 func (c *Client) Create(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, mode, rdev uint32, target string, exclusive bool) (cfs.Attr, error) {
 	op := cfs.Op{Kind: cfs.OpCreate, Dir: dir, Name: name, Exclusive: exclusive, Flags: cred.Umask, Lease: c.exclusive.mayHold(mode),
-		Claim: exclusive && c.claims(ctx), Attr: cfs.Attr{Mode: mode, UID: cred.UID, GID: cred.GID, Rdev: rdev}}
+		Attr: cfs.Attr{Mode: mode, UID: cred.UID, GID: cred.GID, Rdev: rdev}}
 	if target != "" {
 		op.Value = []byte(target)
 	}
-	var a cfs.Attr
-	err := c.incomplete.guard(dir, func() (err error) {
-		var queued bool
-		if a, queued, err = c.writeBehind.create(ctx, cred, op); !queued && err == nil {
-			a, err = c.commitCreate(ctx, cred, op)
-		}
-		return err
-	})
-	return a, err
+	if exclusive {
+		c.claim(ctx, &op)
+	}
+	if a, queued, err := c.writeBehind.create(ctx, cred, op); queued || err != nil {
+		return a, err
+	}
+	return c.commitCreate(ctx, cred, op)
 }
 
 // Unclaimed is the key of a context whose value is true for an exclusive Create that stands for an
 // open without O_EXCL. Other calls that need a free name claim it, as for a lock file. A claim is
-// committed at once in a directory that other clients change, and a client that was cut off
-// replays nothing if another has broken one.
+// committed at once in a directory that other clients change, and a user is fenced if another client
+// has broken one during an outage.
 type Unclaimed struct{}
 
-// claims returns cfs.Op.Claim for a call that needs a free name.
-func (c *Client) claims(ctx context.Context) bool {
-	return c.maps.Current().Level >= cfs.LevelReplay && ctx.Value(Unclaimed{}) != true
+// claim marks the operation of a call that needs a free name.
+func (c *Client) claim(ctx context.Context, op *cfs.Op) {
+	level := c.maps.Current().Level
+	op.Claim = level >= cfs.LevelReplay && ctx.Value(Unclaimed{}) != true
+	if op.Claim && level >= cfs.LevelContainment {
+		op.Claimant = loss.CallerOf(ctx).User()
+	}
 }
 
 // CreateWithTimes creates a regular file under a name that must not exist, and sets its access and
 // modification times in the same command. Below cfs.LevelObjects the times are ignored.
 func (c *Client) CreateWithTimes(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, mode uint32, atimeNS, mtimeNS int64) (cfs.Attr, error) {
 	mode = cfs.ModeRegular | mode&cfs.ModePerm
-	return c.commitCreate(ctx, cred, cfs.Op{
+	op := cfs.Op{
 		Kind: cfs.OpCreate, Dir: dir, Name: name, Exclusive: true, Flags: cred.Umask, Lease: c.exclusive.mayHold(mode),
-		Mask: cfs.SetAtime | cfs.SetMtime, Claim: c.claims(ctx),
+		Mask: cfs.SetAtime | cfs.SetMtime,
 		Attr: cfs.Attr{Mode: mode, UID: cred.UID, GID: cred.GID, AtimeNS: atimeNS, MtimeNS: mtimeNS},
-	})
+	}
+	c.claim(ctx, &op)
+	return c.commitCreate(ctx, cred, op)
 }
 
 // commitCreate sends an OpCreate and waits for its result.
@@ -327,8 +337,11 @@ func (c *Client) Rename(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name st
 	if flags&cfs.RenameWhiteout != 0 && flags&cfs.RenameExchange != 0 {
 		return cfs.Errorf("rename", cfs.Invalid, "an exchange cannot leave a whiteout")
 	}
-	claim := flags&cfs.RenameNoreplace != 0 && c.claims(ctx)
-	return c.rename(ctx, cred, cfs.Op{Kind: cfs.OpRename, Dir: dir, Name: name, NewDir: newDir, NewName: newName, Flags: flags, Claim: claim})
+	op := cfs.Op{Kind: cfs.OpRename, Dir: dir, Name: name, NewDir: newDir, NewName: newName, Flags: flags}
+	if flags&cfs.RenameNoreplace != 0 {
+		c.claim(ctx, &op)
+	}
+	return c.rename(ctx, cred, op)
 }
 
 // RenameIf is like Rename without flags, but returns cfs.Conflict unless the new name currently
@@ -343,18 +356,21 @@ func (c *Client) RenameIf(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name 
 func (c *Client) rename(ctx context.Context, cred cfs.Cred, op cfs.Op) error {
 	n, err := c.prepareRename(ctx, &op)
 	if err != nil {
-		_ = c.incomplete.take(op.Dir) // The job has its error.
+		_ = c.ledger.Check(loss.CallerOf(ctx), loss.NewName, op.Dir) // The job has its error.
 		return err
 	}
-	return c.incomplete.guard(op.NewDir, func() error {
-		if ok, err := c.writeBehind.rename(ctx, cred, op); ok || err != nil {
+	if ok, err := c.writeBehind.rename(ctx, cred, op); ok || err != nil {
+		return err
+	}
+	if n != nil {
+		if err := n.awaitOthersData(ctx); err != nil {
 			return err
 		}
-		if err = c.renameNow(ctx, cred, op); err != nil && n != nil {
-			return cmp.Or(n.takeLoss(), err)
-		}
-		return err
-	})
+	}
+	if err = c.renameNow(ctx, cred, op); err != nil && n != nil {
+		return cmp.Or(n.takeLoss(), err)
+	}
+	return err
 }
 
 // doHolding runs an operation that may remove the last link of the inode that dir's name resolves to.

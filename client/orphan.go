@@ -18,6 +18,7 @@ func (n *inode) closed() {
 		n.returning.atLastClose = false
 		n.c.wg.Go(func() { n.c.returnContested([]*inode{n}) })
 	}
+	n.pruneUsersLocked()
 }
 
 func (n *inode) isGone() bool {

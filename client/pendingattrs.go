@@ -5,6 +5,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/coherence"
+	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -116,7 +117,7 @@ func setIf[T any](mask, bit cfs.SetMask, to *T, v T) {
 // deferAttrs applies an attribute change in memory, if the file is exclusively leased and the
 // change cannot fail. It shrinks a file only if mayEmptyLocked. It also allocates the first bytes
 // of a file that was never written.
-func (n *inode) deferAttrs(mask cfs.SetMask, a *cfs.Attr, allocate uint64) (cfs.Attr, bool) {
+func (n *inode) deferAttrs(by loss.Writer, mask cfs.SetMask, a *cfs.Attr, allocate uint64) (cfs.Attr, bool) {
 	if !n.order.TryAcquire(orderShared) { // the direct path waits for it
 		return cfs.Attr{}, false
 	}
@@ -150,6 +151,7 @@ func (n *inode) deferAttrs(mask cfs.SetMask, a *cfs.Attr, allocate uint64) (cfs.
 	}
 	d.pendingSeq = d.seq
 	d.changes++
+	n.changedByLocked(by)
 	if n.state.Use(now); n.writers == 0 {
 		n.markClosedLocked()
 	}

@@ -69,7 +69,7 @@ func (c *Client) submitBatch(b *commitqueue.Batch) (*cfs.Reply, error) {
 		c.sessions.Ops.Charge(1)
 	}
 	ctx, end := c.conn.BeginTrace(kind, ino)
-	reply, err := c.sessions.Submit(ctx, b.Session, b.Cred, b.Ops())
+	reply, err := c.sessions.SubmitGuarded(ctx, b.Session, b.Cred, b.Ops(), b)
 	if end(err); err == nil && reply.Kind == cfs.NoSession {
 		if err := c.sessions.Replace(c.ctx, b.Session); err != nil {
 			c.log.Warn("failed to open a new session after the previous one expired", "err", err)
@@ -108,14 +108,9 @@ func (wb *writeBehind) dequeue(p *queuedOp, r *cfs.Result) {
 func (wb *writeBehind) failed(p *queuedOp, err error) {
 	op := &p.Ops[0]
 	wb.salvage.noteChange(op, err)
+	wb.recordLostOp(p, err)
 	if op.Kind == cfs.OpRename && cfs.KindOf(err) == cfs.Superseded { // The data lacks its name.
 		wb.queue.FailAfter(&p.Entry, err)
-		wb.incomplete.add(markerDirs(p.Renamed, func(i cfs.Ino) (cfs.Link, bool) {
-			if i == p.Renamed {
-				return cfs.Link{Dir: op.NewDir}, true
-			}
-			return wb.salvage.knownLink(i)
-		}), err)
 	}
 	if op.Kind == cfs.OpLink { // A later unlink may rely on it for the file's survival.
 		wb.queue.FailAfter(&p.Entry, err)
@@ -123,11 +118,7 @@ func (wb *writeBehind) failed(p *queuedOp, err error) {
 			wb.wg.Go(func() { n.c.releaseLater(n.ino) })
 		}
 	}
-	if p.Renamed != 0 {
-		wb.lostNames.add(p.Renamed, err)
-	}
 	for _, on := range p.effects {
-		wb.lostNames.add(on.ino, err)
 		if on.n == nil {
 			continue
 		}
@@ -146,6 +137,7 @@ func (n *inode) dequeuedLocked(on effect) {
 	if q.links -= on.links; q.ops == 0 {
 		q.links, q.attrs = 0, attrDelta{}
 		n.stopStoringLocked()
+		n.pruneUsersLocked()
 	}
 }
 
@@ -158,6 +150,7 @@ func (n *inode) queuedOpFailed(on effect, p *queuedOp, err error) {
 		n.dirty.dropPending()
 		n.removeChunksLocked(anyChunk, err)
 		n.gone, n.queued.neverCreated = true, true
+		n.supersededAt = time.Now() // Stores through its mappings go to the recovery file from now on.
 	} else if n.errs.recordLoss(err); on.links < 0 && !on.isDir && !n.queued.neverCreated {
 		n.gone, n.errs.muted, n.queued.storeFirst = false, false, false // It keeps its name.
 		n.orphan.Store(false)

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -40,7 +39,11 @@ func (wb *writeBehind) create(ctx context.Context, cred cfs.Cred, op cfs.Op) (a 
 	if wb.hasQuotas() && d.admitGrowth(ctx, d.ownersOf(&op), 1) != nil {
 		return a, false, nil // The leader decides.
 	}
-	if err := cmp.Or(wb.awaitTurn(ctx), wb.inos.wait(ctx)); err != nil {
+	by, ok, err := wb.awaitTurn(ctx, cred, dirOfNewName(&op))
+	if !ok {
+		return a, false, err
+	}
+	if err := wb.inos.wait(ctx); err != nil {
 		return a, false, err
 	}
 	wb.mu.Lock()
@@ -53,7 +56,7 @@ func (wb *writeBehind) create(ctx context.Context, cred cfs.Cred, op cfs.Op) (a 
 	if t := op.Attr.Mode & cfs.ModeType; t != cfs.ModeSymlink {
 		n = wb.exclusive.newInode(op.Ino, wb.exclusive.describe(s, t == cfs.ModeDir, op.Dir))
 	}
-	a, ok = wb.queueCreate(d, n, s, cred, op)
+	a, ok = wb.queueCreate(d, n, s, by, op)
 	if n != nil && !ok {
 		n.mu.Lock()
 		n.releaseLeaseLocked(s.ID)
@@ -67,7 +70,7 @@ func (wb *writeBehind) create(ctx context.Context, cred cfs.Cred, op cfs.Op) (a 
 }
 
 // queueCreate applies op to the directory d and the new inode n. The caller holds wb.mu.
-func (wb *writeBehind) queueCreate(d, n *inode, s *session.Session, cred cfs.Cred, op cfs.Op) (a cfs.Attr, ok bool) {
+func (wb *writeBehind) queueCreate(d, n *inode, s *session.Session, by author, op cfs.Op) (a cfs.Attr, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.mayQueueLocked(s) || !d.mayQueueClaimLocked(&op) {
@@ -81,7 +84,7 @@ func (wb *writeBehind) queueCreate(d, n *inode, s *session.Session, cred cfs.Cre
 	op.Exclusive = op.Exclusive || !op.Hold
 	a, acls := createdAttr(&op, &dir, *d.queued.defaultACL, s.ID)
 	a.Volume, _ = d.volumeLocked(0)
-	p := newQueuedOp(s, cred, op, effect{ino: op.Dir, n: d, isDir: true}, effect{ino: op.Ino, n: n})
+	p := newQueuedOp(s, by, op, effect{ino: op.Dir, n: d, isDir: true}, effect{ino: op.Ino, n: n})
 	if a.IsDir() {
 		p.effects[0].links = 1
 	}

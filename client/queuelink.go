@@ -24,7 +24,8 @@ func (wb *writeBehind) link(ctx context.Context, cred cfs.Cred, op cfs.Op) (a cf
 	if n == nil || !n.holdsLease() || n.isDirectory() || !inOneVolume(ctx, d, n) {
 		return a, false, nil
 	}
-	if err := wb.awaitTurn(ctx); err != nil {
+	by, ok, err := wb.awaitTurn(ctx, cred, op.Dir)
+	if !ok {
 		return a, false, err
 	}
 	wb.mu.Lock()
@@ -33,7 +34,7 @@ func (wb *writeBehind) link(ctx context.Context, cred cfs.Cred, op cfs.Op) (a cf
 	defer d.mu.Unlock()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	a, ok = wb.queueLink(d, n, cred, op)
+	a, ok = wb.queueLink(d, n, by, op)
 	return a, ok, nil
 }
 
@@ -45,7 +46,7 @@ func (n *inode) mayQueueClaim(op *cfs.Op) bool {
 }
 
 // queueLink applies op to the directory d and the file n, which are locked.
-func (wb *writeBehind) queueLink(d, n *inode, cred cfs.Cred, op cfs.Op) (a cfs.Attr, ok bool) {
+func (wb *writeBehind) queueLink(d, n *inode, by author, op cfs.Op) (a cfs.Attr, ok bool) {
 	s, nameless := wb.sessions.Current(), n.gone
 	a = n.overlayLocked()
 	leased := n.state.Lease().Session == s.ID && n.rightsLocked().Has(coherence.BufferNames)
@@ -57,7 +58,7 @@ func (wb *writeBehind) queueLink(d, n *inode, cred cfs.Cred, op cfs.Op) (a cfs.A
 		n.markClosedLocked()
 	}
 	op.Lease, op.AtNS = true, changeTime(d.overlayLocked().CtimeNS, a.CtimeNS)
-	p := newQueuedOp(s, cred, op, effect{ino: op.Dir, n: d, isDir: true}, effect{ino: op.Ino, n: n, links: 1})
+	p := newQueuedOp(s, by, op, effect{ino: op.Dir, n: d, isDir: true}, effect{ino: op.Ino, n: n, links: 1})
 	if !wb.push(p, func() bool {
 		return wb.cache.SwapEntry(op.Dir, op.Name, 0, metacache.Entry{Ino: op.Ino, Mode: cfs.ModeRegular})
 	}) {

@@ -19,7 +19,8 @@ func (wb *writeBehind) remove(ctx context.Context, cred cfs.Cred, kind cfs.OpKin
 		return false, nil
 	}
 	wb.wantVictim(ctx, i)
-	if err := wb.awaitTurn(ctx); err != nil {
+	by, ok, err := wb.awaitTurn(ctx, cred, 0)
+	if !ok {
 		return false, err
 	}
 	wb.mu.Lock()
@@ -27,12 +28,12 @@ func (wb *writeBehind) remove(ctx context.Context, cred cfs.Cred, kind cfs.OpKin
 	op := cfs.Op{Kind: kind, Dir: dir, Name: name, Ino: i, Lease: true}
 	m, unlock := wb.inodes.lock(i) // blocks opens
 	defer unlock()
-	return wb.queueRemoval(d, m[i], cred, op), nil
+	return wb.queueRemoval(d, m[i], by, op), nil
 }
 
 // queueRemoval applies op to the directory d and its entry n, which is nil if it is not in the
 // table. The caller holds wb.mu and the table's lock for n.
-func (wb *writeBehind) queueRemoval(d, n *inode, cred cfs.Cred, op cfs.Op) bool {
+func (wb *writeBehind) queueRemoval(d, n *inode, by author, op cfs.Op) bool {
 	s := wb.sessions.Current()
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -47,7 +48,7 @@ func (wb *writeBehind) queueRemoval(d, n *inode, cred cfs.Cred, op cfs.Op) bool 
 	dir := d.overlayLocked()
 	op.Hold = v.held
 	op.AtNS = changeTime(dir.CtimeNS, v.CtimeNS)
-	p := newQueuedOp(s, cred, op, effect{ino: op.Dir, n: d, isDir: true}, v.effect())
+	p := newQueuedOp(s, by, op, effect{ino: op.Dir, n: d, isDir: true}, v.effect())
 	if p.Victim = op.Ino; v.IsDir() {
 		p.effects[0].links = -1
 	}

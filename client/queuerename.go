@@ -28,11 +28,12 @@ func (wb *writeBehind) rename(ctx context.Context, cred cfs.Cred, op cfs.Op) (ok
 	if j != 0 {
 		wb.wantVictim(ctx, j)
 	}
-	if err := wb.awaitTurn(ctx); err != nil {
+	by, ok, err := wb.awaitTurn(ctx, cred, op.NewDir)
+	if !ok {
 		return false, err
 	}
 	op.AtNS = a.CtimeNS
-	at, ok := wb.lockAndRename(from, to, cred, op, j, metacache.Entry{Ino: i, Mode: a.Mode & cfs.ModeType})
+	at, ok := wb.lockAndRename(from, to, by, op, j, metacache.Entry{Ino: i, Mode: a.Mode & cfs.ModeType})
 	if ok {
 		wb.noteRenamed(i, at)
 	}
@@ -49,7 +50,7 @@ func (wb *writeBehind) noteRenamed(i cfs.Ino, at int64) {
 }
 
 // lockAndRename locks the directories and the replaced inode j, which may be 0, for queueRename.
-func (wb *writeBehind) lockAndRename(from, to *inode, cred cfs.Cred, op cfs.Op, j cfs.Ino, moved metacache.Entry) (at int64, ok bool) {
+func (wb *writeBehind) lockAndRename(from, to *inode, by author, op cfs.Op, j cfs.Ino, moved metacache.Entry) (at int64, ok bool) {
 	wb.mu.Lock()
 	defer wb.mu.Unlock()
 	op.Lease, op.Ino, op.Attr.Ino = true, j, moved.Ino
@@ -61,17 +62,17 @@ func (wb *writeBehind) lockAndRename(from, to *inode, cred cfs.Cred, op cfs.Op, 
 		to.mu.Lock()
 		defer to.mu.Unlock()
 	}
-	return wb.queueRename(from, to, m[j], cred, op, moved)
+	return wb.queueRename(from, to, m[j], by, op, moved)
 }
 
 // queueRename applies a rename that replaces n, and returns its time, which is after op.AtNS.
-func (wb *writeBehind) queueRename(from, to, n *inode, cred cfs.Cred, op cfs.Op, moved metacache.Entry) (at int64, ok bool) {
+func (wb *writeBehind) queueRename(from, to, n *inode, by author, op cfs.Op, moved metacache.Entry) (at int64, ok bool) {
 	s := wb.sessions.Current()
 	if !from.mayQueueLocked(s) || !to.mayQueueLocked(s) || !to.mayQueueClaimLocked(&op) {
 		return 0, false
 	}
 	op.AtNS = changeTime(op.AtNS, from.overlayLocked().CtimeNS, to.overlayLocked().CtimeNS)
-	p := newQueuedOp(s, cred, op, effect{ino: op.Dir, n: from, isDir: true})
+	p := newQueuedOp(s, by, op, effect{ino: op.Dir, n: from, isDir: true})
 	queued := &p.Ops[0]
 	if p.Renamed = moved.Ino; from != to {
 		p.effects = append(p.effects, effect{ino: op.NewDir, n: to, isDir: true})

@@ -104,6 +104,9 @@ func (n *inode) readWritten(p []byte, off uint64) (size uint64, gaps []span, ver
 		return size, nil, 0
 	}
 	end := min(off+uint64(len(p)), size)
+	if n.errs.lost.err != nil {
+		n.c.salvage.noteRead(n.ino, byteRange{off, end})
+	}
 	gaps = []span{{off, end}}
 	for _, k := range n.dirty.chunks { // a later chunk covers an earlier
 		if k.tentative || !k.overlaps(off, end) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/coherence"
+	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -40,6 +41,13 @@ type Recorder interface {
 	SetSession(id cfs.SessionID, now time.Time)
 }
 
+// writerRecorder is a Recorder that also keeps who has made the changes.
+type writerRecorder interface {
+	// AddPendingBy is AddPending with a writer. If p is 0, the record only names a writer of the
+	// inode.
+	AddPendingBy(i cfs.Ino, p Pending, w loss.Writer) uint32
+}
+
 // RecordTo passes the current and all later state to r. It may be called once, while no other call
 // is in progress.
 func (c *Client) RecordTo(r Recorder) {
@@ -48,6 +56,9 @@ func (c *Client) RecordTo(r Recorder) {
 	for _, n := range c.inodes.all() {
 		n.mu.Lock()
 		n.recordLocked(0)
+		for i, u := range n.users.all {
+			n.users.all[i].record = c.recording.addWriter(n.ino, u.fileUse)
+		}
 		n.mu.Unlock()
 	}
 	c.locks.RecordTo(r.SetLocks)
@@ -180,9 +191,27 @@ func (n *inode) setUnsynced(unsynced bool) {
 func (n *inode) dropRecord() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if r := &n.record; r.id != 0 {
-		(*n.c.recording.recorder.Load()).SetPending(r.id, 0)
-		r.id, r.pending = 0, 0
+	n.c.recording.remove(n.record.id)
+	n.record.id, n.record.pending = 0, 0
+	n.pruneUsersLocked()
+}
+
+// addWriter records a use of an inode if it writes. It returns the record, or 0.
+func (r *recording) addWriter(i cfs.Ino, use fileUse) uint32 {
+	rec := r.recorder.Load()
+	if rec == nil || !use.Writes {
+		return 0
+	}
+	if byWriter, ok := (*rec).(writerRecorder); ok {
+		return byWriter.AddPendingBy(i, 0, use.Writer)
+	}
+	return 0
+}
+
+// remove removes a record, unless id is 0.
+func (r *recording) remove(id uint32) {
+	if id != 0 {
+		(*r.recorder.Load()).SetPending(id, 0)
 	}
 }
 
@@ -203,7 +232,12 @@ func (r *recording) addOp(p *queuedOp) bool {
 		if i == 0 {
 			break
 		}
-		if p.records[k] = (*rec).AddPending(i, PendingChange|PendingOrdered); p.records[k] == 0 {
+		if byWriter, ok := (*rec).(writerRecorder); ok {
+			p.records[k] = byWriter.AddPendingBy(i, PendingChange|PendingOrdered, p.by.Writer)
+		} else {
+			p.records[k] = (*rec).AddPending(i, PendingChange|PendingOrdered)
+		}
+		if p.records[k] == 0 {
 			return false
 		}
 	}
@@ -213,8 +247,6 @@ func (r *recording) addOp(p *queuedOp) bool {
 // removeOp removes the records of an operation that is no longer queued.
 func (r *recording) removeOp(p *queuedOp) {
 	for _, id := range p.records {
-		if id != 0 {
-			(*r.recorder.Load()).SetPending(id, 0)
-		}
+		r.remove(id)
 	}
 }

@@ -27,10 +27,78 @@ const (
 // A recovery file has the data at its original offsets. The file of the same name with ".ranges"
 // has a line with the offset and length of each saved range. Both are named after the inode number
 // at first, because finding the path takes requests.
+//
+// The kernel forgets the stores to a page once they were refused, and may read the page again. Its
+// next write-back then lacks them. So that it does not erase them, the recovery file is first
+// renamed to NAME.1, NAME.2 and so on.
 type recoveryFiles struct {
 	root  string // Config.RecoveryDir
 	dir   string // of the current incident, or empty
 	paths map[cfs.Ino]string
+	saved map[cfs.Ino]*savedRanges
+}
+
+// savedRanges describes the current version of a recovery file. Both ranges may include too much,
+// which only causes more versions.
+type savedRanges struct {
+	written byteRange
+	reread  byteRange // since it was written
+	earlier int       // the number of earlier versions
+}
+
+func (r byteRange) overlaps(other byteRange) bool { return r.off < other.end && other.off < r.end }
+
+// hull returns the smallest range that includes r, unless that is empty, and other.
+func (r byteRange) hull(other byteRange) byteRange {
+	if r.off == r.end {
+		return other
+	}
+	return byteRange{min(r.off, other.off), max(r.end, other.end)}
+}
+
+func (r *recoveryFiles) noteRead(i cfs.Ino, read byteRange) {
+	if s := r.saved[i]; s != nil && s.written.overlaps(read) {
+		s.reread = s.reread.hull(byteRange{max(read.off, s.written.off), min(read.end, s.written.end)})
+	}
+}
+
+// prepare starts a new version of the recovery file at path, if a write of next could erase stores.
+func (r *recoveryFiles) prepare(i cfs.Ino, path string, next byteRange) error {
+	s := cmp.Or(r.saved[i], &savedRanges{})
+	r.saved[i] = s
+	if s.reread.overlaps(next) {
+		version := s.earlier + 1
+		for !isFree(versionName(path, version)) { // Another lost file may have that name.
+			version++
+		}
+		// The user may have moved the file away.
+		if err := moveRecoveryFile(path, versionName(path, version)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		*s = savedRanges{earlier: version}
+	}
+	s.written = s.written.hull(next)
+	return nil
+}
+
+func versionName(path string, version int) string { return fmt.Sprint(path, ".", version) }
+
+// isFree reports whether a recovery file can have a path.
+func isFree(path string) bool {
+	_, err := hostfs.Lstat(path)
+	_, rangesErr := hostfs.Lstat(path + rangesSuffix)
+	return err != nil && rangesErr != nil
+}
+
+// moveRecoveryFile renames a recovery file together with its ranges.
+func moveRecoveryFile(from, to string) error {
+	if err := hostfs.Rename(from, to); err != nil {
+		return err
+	}
+	if err := hostfs.Rename(from+rangesSuffix, to+rangesSuffix); err != nil && hostfs.Rename(to, from) == nil {
+		return err
+	}
+	return nil
 }
 
 // save stores bytes of a file, and returns the path of its recovery file.
@@ -52,12 +120,15 @@ func (r *recoveryFiles) save(i cfs.Ino, off uint64, data []byte) (path string, e
 		if err != nil {
 			return "", err
 		}
-		r.dir, r.paths = dir, map[cfs.Ino]string{}
+		r.dir, r.paths, r.saved = dir, map[cfs.Ino]string{}, map[cfs.Ino]*savedRanges{}
 	}
 	if free, total, err := hostfs.Space(r.dir); err != nil || free < total/recoveryFreeParts+uint64(len(data)) {
 		return "", cmp.Or(err, fmt.Errorf("the disk of %s is nearly full", r.root))
 	}
 	path = cmp.Or(r.paths[i], filepath.Join(r.dir, numberedName(i)))
+	if err := r.prepare(i, path, byteRange{off, off + uint64(len(data))}); err != nil {
+		return "", err
+	}
 	if err := writeAt(path, int64(off), data); err != nil {
 		return "", err
 	}
@@ -81,15 +152,13 @@ func (r *recoveryFiles) place(i cfs.Ino, savedAs, clusterPath string) string {
 		return savedAs
 	}
 	to := filepath.Join(dir, below)
-	free := func(path string) bool {
-		_, err := hostfs.Lstat(path)
-		return errors.Is(err, fs.ErrNotExist)
-	}
-	if hostfs.MkdirAll(filepath.Dir(to), 0o700) != nil || !free(to) || !free(to+rangesSuffix) || hostfs.Rename(savedAs, to) != nil {
+	if hostfs.MkdirAll(filepath.Dir(to), 0o700) != nil || !isFree(to) || moveRecoveryFile(savedAs, to) != nil {
 		return savedAs
 	}
-	if hostfs.Rename(savedAs+rangesSuffix, to+rangesSuffix) != nil && hostfs.Rename(to, savedAs) == nil {
-		return savedAs
+	for version := 1; isFree(versionName(to, version)); version++ {
+		if moveRecoveryFile(versionName(savedAs, version), versionName(to, version)) != nil {
+			break
+		}
 	}
 	if dir == r.dir {
 		r.paths[i] = to

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/loss"
 )
 
 // prepareRename orders the dirty data of a file before its rename over another, so that one of them
@@ -27,6 +28,21 @@ func (c *Client) prepareRename(ctx context.Context, op *cfs.Op) (*inode, error) 
 		n.markClosed()
 	}
 	return n, n.takeLoss()
+}
+
+// awaitOthersData commits the closed data of a file that the caller is about to rename, if another
+// user has written it. Its loss would fail only that user's changes, and this rename would publish
+// an incomplete file.
+func (n *inode) awaitOthersData(ctx context.Context) error {
+	n.mu.Lock()
+	foreign := len(n.closes) > 0 && !n.users.mayBeWrittenBy(loss.CallerOf(ctx).User())
+	n.mu.Unlock()
+	if foreign {
+		if err := n.flush(ctx); err != nil {
+			return err
+		}
+	}
+	return n.takeLoss()
 }
 
 // incomplete reports whether a file has dirty data, or has lost data without a report.

@@ -63,6 +63,10 @@ func (r *replay) run(s *session.Session, sole []*inode) error {
 	if err := c.inherited.wait(c.ctx); err != nil {
 		return err
 	}
+	// Without anything to commit, the replay could otherwise be over before a fence.
+	if err := c.sessions.AwaitAdmission(c.ctx, s); err != nil {
+		return err
+	}
 	if err := c.locks.ReturnAll(c.ctx); err != nil {
 		return err
 	}
@@ -101,7 +105,9 @@ func (r *replay) fenceIfChanged(s *session.Session, n *inode) error {
 	}
 	if err != nil {
 		n.mu.Lock()
-		n.supersededAt = r.last.Load().at
+		if at := r.last.Load().at; at.After(n.supersededAt) {
+			n.supersededAt = at
+		}
 		n.mu.Unlock()
 	}
 	return nil

@@ -43,10 +43,7 @@ func (c *Client) restore(st *savedSession) error {
 	for _, r := range st.Inos {
 		c.writeBehind.inos.ranges = append(c.writeBehind.inos.ranges, inoRange{s, r[0], r[1]})
 	}
-	c.writeBehind.lostNames.of, c.writeBehind.lostNames.rest = map[cfs.Ino]loss{}, st.OtherLostNames.loss()
-	for i, e := range st.LostNames {
-		c.writeBehind.lostNames.of[i] = e.loss()
-	}
+	c.ledger.Load(st.ledgerEntries())
 	c.locks = newLockTable(c, st.Locks)
 	for i := range st.Inodes {
 		c.restoreInode(&st.Inodes[i])
@@ -62,9 +59,17 @@ func (c *Client) restoreInode(st *savedInode) {
 	n.errs = writeErrors{count: st.Failures, reported: st.Reported, err: st.Failure.loss().err, lost: st.Lost.loss()}
 	n.state.Opened(st.Shared, false, metacache.Grant{}, time.Time{})
 	n.state.LoseLocks(st.LocksLostIn, fromUnixNS(st.LocksLostNS))
+	n.state.BreakLocks(fromUnixNS(st.LocksLostNS))
+	n.supersededAt = fromUnixNS(st.SupersededNS)
 	if !st.Open {
 		c.release(n) // It stays in the table if it has an unreported error.
 		return
+	}
+	if st.Written && len(st.Users) == 0 { // A later writer must not pass for the only one.
+		st.Users = []fileUse{{Writes: true}}
+	}
+	for _, use := range st.Users {
+		n.userLocked(use).handles = 1
 	}
 	n.registered.Store(st.Registered)
 	n.orphan.Store(st.Orphan)

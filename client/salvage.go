@@ -205,16 +205,36 @@ func (p *pathFinder) path(ctx context.Context, i cfs.Ino) (path string) {
 	return path
 }
 
-// salvageRefused saves a write that the application has seen succeed, if it was refused because it
-// is older than another client's, or follows the last flush. WritesLost reports it from then on.
-func (n *inode) salvageRefused(from Origin, data []byte, off uint64, err error) {
-	if !from.Deferred || !errors.Is(err, cfs.NoSession) && !errors.Is(err, cfs.Superseded) && !errors.Is(err, errClosing) {
+// isFinalRefusal reports whether a write was refused because it is older than another client's, or
+// follows the last flush.
+func isFinalRefusal(err error) bool {
+	return errors.Is(err, cfs.NoSession) || errors.Is(err, cfs.Superseded) || errors.Is(err, errClosing)
+}
+
+// salvageDeferred saves a refused write if the application has seen it succeed. WritesLost reports
+// it from then on.
+func (n *inode) salvageDeferred(from Origin, data []byte, off uint64, err error) {
+	if !from.Deferred {
 		return
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.errs.lost = loss{time.Now(), err}
+	n.errs.lost = timedError{time.Now(), err}
 	n.c.salvage.add(n.ino, off, data, err)
+}
+
+// SaveRefused puts data into a recovery file that the front end itself has had to refuse, although
+// the application has seen it succeed.
+func (c *Client) SaveRefused(i cfs.Ino, data []byte, off uint64, cause error) {
+	c.salvage.add(i, off, data, cause)
+}
+
+// noteRead records that the front end reads a range of a file, which may replace pages whose stores
+// were refused.
+func (s *salvage) noteRead(i cfs.Ino, r byteRange) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.files.noteRead(i, r)
 }
 
 // firstLink returns one name of an inode, if the leader tells it.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/locks"
+	"github.com/claudefs/claudefs/internal/loss"
 )
 
 const (
@@ -34,12 +35,54 @@ type savedSession struct {
 	SpaceUsed, SpaceLimit uint64
 	Inos                  [][2]cfs.Ino // unused inode numbers, as [first, end)
 
-	Inodes         []savedInode
-	Locks          []locks.Saved
-	Unreleased     []cfs.Ino
+	Inodes     []savedInode
+	Locks      []locks.Saved
+	Unreleased []cfs.Ino
+	Content    []CachedContent `json:",omitempty"`
+	Losses     []savedLoss     `json:",omitempty"`
+	// These repeat the entries of loss.ScopeNames, which are all that releases up to 0.4.0 know.
 	LostNames      map[cfs.Ino]savedError
 	OtherLostNames savedError
-	Content        []CachedContent `json:",omitempty"`
+}
+
+// savedLoss is an entry of the ledger.
+type savedLoss struct {
+	loss.Entry
+	Error savedError `json:",omitzero"`
+}
+
+func (st *savedSession) saveLedger(l *loss.Ledger) {
+	st.LostNames = map[cfs.Ino]savedError{}
+	for _, e := range l.Entries() {
+		saved := savedLoss{e, saveLoss(timedError{e.At, e.Cause})}
+		st.Losses = append(st.Losses, saved)
+		if e.Scope == loss.ScopeNames && e.ID == 0 {
+			st.OtherLostNames = saved.Error
+		} else if e.Scope == loss.ScopeNames {
+			st.LostNames[cfs.Ino(e.ID)] = saved.Error
+		}
+	}
+}
+
+func (st *savedSession) ledgerEntries() (entries []loss.Entry) {
+	add := func(e loss.Entry, saved savedError) {
+		lost := saved.loss()
+		e.At, e.Cause = lost.at, lost.err
+		entries = append(entries, e)
+	}
+	for _, saved := range st.Losses {
+		add(saved.Entry, saved.Error)
+	}
+	if len(entries) > 0 {
+		return entries
+	}
+	for i, saved := range st.LostNames {
+		add(loss.Entry{Key: loss.Key{Scope: loss.ScopeNames, ID: uint64(i)}}, saved)
+	}
+	if st.OtherLostNames != (savedError{}) {
+		add(loss.Entry{Key: loss.Key{Scope: loss.ScopeNames}}, st.OtherLostNames)
+	}
+	return entries
 }
 
 // savedInode is an inode that is open or has an unreported error.
@@ -53,6 +96,8 @@ type savedInode struct {
 	Failure, Lost savedError    `json:",omitzero"`
 	LocksLostIn   cfs.SessionID `json:",omitzero"`
 	LocksLostNS   int64         `json:",omitzero"`
+	SupersededNS  int64         `json:",omitzero"`
+	Users         []fileUse     `json:",omitempty"`
 }
 
 // savedError is an error and its time. The zero value is no error.
@@ -62,18 +107,18 @@ type savedError struct {
 	AtNS int64
 }
 
-func saveLoss(l loss) savedError {
+func saveLoss(l timedError) savedError {
 	if l.err == nil {
 		return savedError{}
 	}
 	return savedError{uint32(cfs.KindOf(l.err)), l.err.Error(), unixNS(l.at)}
 }
 
-func (e savedError) loss() loss {
+func (e savedError) loss() timedError {
 	if e == (savedError{}) {
-		return loss{}
+		return timedError{}
 	}
-	return loss{fromUnixNS(e.AtNS), cfs.E("", cfs.Kind(e.Kind), errors.New(e.Text))}
+	return timedError{fromUnixNS(e.AtNS), cfs.E("", cfs.Kind(e.Kind), errors.New(e.Text))}
 }
 
 // unixNS returns 0 for the zero time.

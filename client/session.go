@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
@@ -15,13 +16,18 @@ import (
 func (c *Client) sessionHooks() session.Hooks {
 	return session.Hooks{
 		Report: c.report, Recall: c.recall, FreeSpace: c.freeSpace,
-		Returned: c.replay.begin, Present: c.cache.RevokeGrants, Claims: c.claimIDs,
+		Returned: c.replay.begin, Claims: c.claimIDs, Fence: c.fences.apply,
+		Present: func() {
+			c.cache.RevokeGrants()
+			c.fences.endAbsence()
+		},
 		Reported:   func(req *wirepb.Heartbeat) { c.salvage.report.delivered(req.Loss) },
 		Syncing:    func() { c.syncing.set(syncGrace) },
 		EpochEnded: c.endEpoch,
 		Expiring: func(old *session.Session) {
 			c.salvage.begin(c.lastLinks(c.inodes.all()), old.Absence() != 0)
 			c.locksLost(old)
+			c.fences.endAbsence()
 		},
 		Expired: func(old *session.Session) {
 			for _, n := range c.inodes.all() { // first, because the observer may block
@@ -48,7 +54,7 @@ func (c *Client) report(req *wirepb.Heartbeat, withOpens bool) {
 	}
 	req.LazyDirTimes, req.Activity, req.Overtaking = c.cfg.LazyDirTimes, c.stats.activity.report(), c.overtaking.isSet()
 	c.recording.heartbeat(&c.core, req)
-	req.Loss = c.salvage.report.next(withOpens)
+	req.Loss, req.MappedFiles = c.salvage.report.next(withOpens), c.mappedWrites.report(time.Now())
 	if req.Unreachable = c.stripes.Unreachable(); withOpens {
 		opens, written := c.inodes.opens()
 		req.Opens, req.Written = opens, uint32(written)

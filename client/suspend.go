@@ -77,16 +77,14 @@ func (c *Client) saveState() *savedSession {
 		Version: savedSessionVersion, Cluster: c.ClusterID(), Identity: c.ClusterIdentity(), BootNS: c.leases.Now(),
 		Session: s.ID, ReplacedNS: unixNS(s.ReplacedAt), NextSeq: s.NextSeq, NextStripe: s.NextStripe,
 		SpaceUsed: s.SpaceUsed, SpaceLimit: s.SpaceLimit, Locks: c.locks.Save(),
-		Unreleased: append(c.holds.interrupted, c.inherited.unreleased...), LostNames: map[cfs.Ino]savedError{}, OtherLostNames: saveLoss(c.writeBehind.lostNames.rest),
+		Unreleased: append(c.holds.interrupted, c.inherited.unreleased...),
 	}
 	for _, r := range c.writeBehind.inos.ranges {
 		if r.sess.ID == s.ID && r.first < r.end {
 			st.Inos = append(st.Inos, [2]cfs.Ino{r.first, r.end})
 		}
 	}
-	for i, l := range c.writeBehind.lostNames.of {
-		st.LostNames[i] = saveLoss(l)
-	}
+	st.saveLedger(c.ledger)
 	for _, n := range c.inodes.all() {
 		st.Inodes = append(st.Inodes, n.save())
 	}
@@ -100,11 +98,15 @@ func (n *inode) save() savedInode {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	lostIn, lostAt := n.state.LocksLost()
+	var uses []fileUse
+	for _, u := range n.users.all {
+		uses = append(uses, u.fileUse)
+	}
 	return savedInode{
 		Ino: n.ino, Attr: n.attr, Open: n.isOpen(), Written: n.writers > 0, Registered: n.registered.Load(), Shared: n.state.State() == coherence.Shared,
 		Orphan: n.orphan.Load(), Gone: n.gone,
-		Failures: n.errs.count, Reported: n.errs.reported, Failure: saveLoss(loss{err: n.errs.err}), Lost: saveLoss(n.errs.lost),
-		LocksLostIn: lostIn, LocksLostNS: unixNS(lostAt),
+		Failures: n.errs.count, Reported: n.errs.reported, Failure: saveLoss(timedError{err: n.errs.err}), Lost: saveLoss(n.errs.lost),
+		LocksLostIn: lostIn, LocksLostNS: unixNS(lostAt), SupersededNS: unixNS(n.supersededAt), Users: uses,
 	}
 }
 

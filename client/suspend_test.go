@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire"
 )
@@ -70,6 +71,25 @@ func testResumeKeepsFilesAndLocks(t *testing.T) {
 	must(t, other.SetLock(ctx, inoOf(log), posix(1, cfs.LockWrite, 0, 0), false))
 	must(t, unlinked.Close(ctx))
 	testkit.Eventually(t, "the unlinked files are deleted", func() bool { return !cl.exists(inoOf(unlinked)) && !cl.exists(inoOf(dropped)) })
+}
+
+func TestResumeKeepsTheLedger(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		cl, writer := newCluster(t, oneDevice), loss.Writer{User: cfs.UserOf(1001), Group: 7}
+		c := cl.mount(t, exclusiveLeases)
+		c.Losses().Record(loss.Incident{Closed: true, Writers: []loss.Writer{writer}, Cause: cfs.Superseded})
+		marker := func(job loss.Job) error {
+			ctx := loss.Process{Of: writer, ID: job}.Context(t.Context())
+			_, err := c.Create(ctx, me, cfs.RootIno, "done", cfs.ModeRegular|0o644, 0, "", false)
+			return err
+		}
+		wantKind(t, marker(100), cfs.IO)
+		c = cl.resume(t, suspend(t, c))
+		c.FinishResume()
+		must(t, marker(100))
+		wantKind(t, marker(101), cfs.IO)
+		must(t, marker(101))
+	})
 }
 
 // The old process takes its session back if the new one fails. It must not get the saved replies of

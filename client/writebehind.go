@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/client/internal/commitqueue"
 	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/client/internal/session"
+	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -27,14 +28,14 @@ type writeBehind struct {
 	getXattr  func(context.Context, cfs.Ino, string) ([]byte, error)
 	readPage  func(context.Context, cfs.Ino, metacache.Pos, attrMode) (*metacache.Page, error)
 
-	mu        sync.Mutex // serializes the operations; its holder may lock several inodes
-	policy    acquirePolicy
-	lostNames lostNames
+	mu     sync.Mutex // serializes the operations; its holder may lock several inodes
+	policy acquirePolicy
 }
 
 // queuedOp is an operation that has been applied in memory.
 type queuedOp struct {
 	commitqueue.Entry
+	by      author
 	effects []effect
 	records opRecords
 }
@@ -47,9 +48,16 @@ type effect struct {
 	isDir bool // it is the directory that is changed
 }
 
-func newQueuedOp(s *session.Session, cred cfs.Cred, op cfs.Op, effects ...effect) *queuedOp {
-	p := &queuedOp{effects: effects}
-	p.Session, p.Cred, p.Ops, p.Value = s, cred, []cfs.Op{op}, p
+// author is the caller of an operation that is to be queued.
+type author struct {
+	loss.Writer
+	cred   cfs.Cred
+	losses uint64 // the version of the ledger that has admitted the operation
+}
+
+func newQueuedOp(s *session.Session, by author, op cfs.Op, effects ...effect) *queuedOp {
+	p := &queuedOp{by: by, effects: effects}
+	p.Session, p.Cred, p.User, p.Ops, p.Value = s, by.cred, by.User, []cfs.Op{op}, p
 	return p
 }
 
@@ -109,7 +117,9 @@ func (wb *writeBehind) push(p *queuedOp, apply func() bool) bool {
 	for _, on := range p.effects {
 		p.Inodes = append(p.Inodes, on.ino)
 	}
-	if !wb.recording.addOp(p) || !wb.queue.Push(&p.Entry, apply) {
+	// A barrier that has failed since awaitTurn is no longer there to take the operation with it.
+	applyUnlessLoss := func() bool { return wb.ledger.Version() == p.by.losses && apply() }
+	if !wb.recording.addOp(p) || !wb.queue.Push(&p.Entry, applyUnlessLoss) {
 		wb.recording.removeOp(p)
 		return false
 	}
@@ -117,9 +127,16 @@ func (wb *writeBehind) push(p *queuedOp, apply func() bool) bool {
 	return true
 }
 
-// awaitTurn waits until the rate limit and the queue admit one more operation.
-func (wb *writeBehind) awaitTurn(ctx context.Context) error {
-	return cmp.Or(wb.pace(ctx, 1), wb.queue.AwaitRoom(ctx))
+// awaitTurn waits until the rate limit and the queue admit one more operation, which adds a name to
+// newNameIn unless that is 0. It returns false if the operation must be sent directly, which
+// reports a loss.
+func (wb *writeBehind) awaitTurn(ctx context.Context, cred cfs.Cred, newNameIn cfs.Ino) (by author, ok bool, err error) {
+	if err := cmp.Or(wb.pace(ctx, 1), wb.queue.AwaitRoom(ctx)); err != nil {
+		return by, false, err
+	}
+	caller := loss.CallerOf(ctx)
+	by = author{caller.Writer(), cred, wb.ledger.Version()}
+	return by, newNameIn == 0 || !wb.ledger.RefusesName(caller, newNameIn), nil
 }
 
 // describe returns what the queue needs to know of a direct command.
@@ -163,7 +180,8 @@ func (wb *writeBehind) setAttr(ctx context.Context, cred cfs.Cred, d *inode, mas
 	if !wb.cfg.WriteBehind || cred.Enforce || mask&^queueableAttrs != 0 || !d.isDirectory() || !d.holdsLease() {
 		return out, false, nil
 	}
-	if err := wb.awaitTurn(ctx); err != nil {
+	by, ok, err := wb.awaitTurn(ctx, cred, 0)
+	if !ok {
 		return out, false, err
 	}
 	wb.mu.Lock()
@@ -176,7 +194,7 @@ func (wb *writeBehind) setAttr(ctx context.Context, cred cfs.Cred, d *inode, mas
 	}
 	dir := d.overlayLocked()
 	op := cfs.Op{Kind: cfs.OpSetAttr, Ino: d.ino, Lease: true, Mask: mask, Attr: *a, AtNS: changeTime(dir.CtimeNS)}
-	p := newQueuedOp(s, cred, op, effect{ino: d.ino, n: d, isDir: true})
+	p := newQueuedOp(s, by, op, effect{ino: d.ino, n: d, isDir: true})
 	if !wb.push(p, func() bool { wb.cache.InvalidateValues(d.ino); return true }) {
 		return out, false, nil
 	}
@@ -191,8 +209,11 @@ func (c *Client) SyncDir(ctx context.Context, dir cfs.Ino) error {
 	if err := c.queue.Await(ctx, dir); err != nil {
 		return err
 	}
-	incomplete := c.incomplete.take(dir)
-	if n := c.inodes.find(dir); n != nil {
+	caller := loss.CallerOf(ctx)
+	incomplete := c.ledger.Check(caller, loss.SyncTree, dir)
+	// Another user's lost change in the same directory is not this caller's error.
+	isOwn := caller.User() == cfs.AnyUser || c.ledger.NamesLost(caller.User(), dir, time.Time{}) != nil
+	if n := c.inodes.find(dir); n != nil && isOwn {
 		return cmp.Or(n.takeError(), incomplete)
 	}
 	return incomplete

@@ -2,13 +2,27 @@ package client
 
 import "time"
 
+// timedError is the time and cause of a lost change.
+type timedError struct {
+	at  time.Time
+	err error
+}
+
+// since returns the error, unless the loss was before t.
+func (l timedError) since(t time.Time) error {
+	if l.at.Before(t) {
+		return nil
+	}
+	return l.err
+}
+
 // writeErrors records the write-back errors of an inode. As with Linux's errseq_t, each handle
 // keeps the count that it has reported, and so reports an error once. inode.mu guards it.
 type writeErrors struct {
 	count    uint64
-	err      error // the oldest that no handle has reported, or else the last
-	reported bool  // by any handle
-	lost     loss  // the last that lost more than locks
+	err      error      // the oldest that no handle has reported, or else the last
+	reported bool       // by any handle
+	lost     timedError // the last that lost more than locks
 	// muted is set if the file is deleted and closed, so that no caller is left to report to.
 	muted bool
 }
@@ -25,7 +39,7 @@ func (e *writeErrors) record(err error) {
 // recordLoss adds an error that has lost an accepted change.
 func (e *writeErrors) recordLoss(err error) {
 	if !e.muted {
-		e.lost = loss{time.Now(), err}
+		e.lost = timedError{time.Now(), err}
 		e.record(err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/internal/passthrough"
+	"github.com/claudefs/claudefs/internal/loss"
 )
 
 // namespace is what the front end asks about names. Credentials come without
@@ -36,10 +37,8 @@ type inodes interface {
 }
 
 // syncer makes durable what was done here: to the names of a directory, or to a file, for who cannot tell anybody that it failed.
-// NamesLost is why a change of an inode's name, or of those in it, was given up since a time; WritesLost why writes to a file
-// were that has been open since then.
+// WritesLost returns the cause of a loss of writes to a file that has been open since a time.
 type syncer interface {
-	NamesLost(ino cfs.Ino, since time.Time) error
 	WritesLost(ino cfs.Ino, since time.Time) error
 	SyncDir(ctx context.Context, ino cfs.Ino) error
 	Commit(ctx context.Context, ino cfs.Ino) error
@@ -141,6 +140,11 @@ type backend struct {
 	locker
 	explorer
 
+	// ledger is Client.Losses. It has the cluster's inode numbers.
+	ledger *loss.Ledger
+	// saveRefused is Client.SaveRefused, or nil if the files are not a client's.
+	saveRefused func(i cfs.Ino, data []byte, off uint64, cause error)
+
 	// usageOf is Client.UsageOf. It takes the cluster's inode numbers.
 	usageOf func(context.Context, cfs.Ino, cfs.OwnerKind, uint32) (client.OwnerUsage, error)
 
@@ -196,5 +200,5 @@ func (clientCopier) CopyRange(ctx context.Context, src, dst file, srcOff, dstOff
 
 func clientBackend(c *client.Client) backend {
 	return backend{namespace: c, inodes: clientInodes{c}, syncer: c, leases: c, pageRights: c, xattrs: c, copier: clientCopier{}, tmpfiles: clientInodes{c}, locker: c, explorer: c,
-		usageOf: c.UsageOf, newReadBatch: c.NewReadBatch}
+		ledger: c.Losses(), saveRefused: c.SaveRefused, usageOf: c.UsageOf, newReadBatch: c.NewReadBatch}
 }

@@ -119,17 +119,15 @@ func (fs *fileSystem) ReleaseDir(in *gofuse.ReleaseIn) {
 // FsyncDir makes what was done to the names of a directory durable.
 func (fs *fileSystem) FsyncDir(cancel <-chan struct{}, in *gofuse.FsyncIn) gofuse.Status {
 	r := fs.begin(opFsyncDir, cancel, &in.InHeader)
-	if handover.Predates(in.Fh, fs.dirs.last.Load()) && fs.guard.hasUnknownPast() {
+	if handover.Predates(in.Fh, fs.dirs.last.Load()) && fs.guard.unknownPast {
 		return r.end(errHandleLost)
 	}
 	d, ok := fs.dirHandle(r, in.Fh)
 	if !ok {
 		return r.end(cfs.Errorf("fsyncdir", cfs.Closed, "handle %d is not open", in.Fh))
 	}
-	if err := cmp.Or(fs.SyncDir(r, d.ino), d.names.lost(r, d.ino)); err != nil {
-		return r.end(gone(err))
-	}
-	return r.end(fs.guard.checkVouch(r, d.ino))
+	err := cmp.Or(fs.SyncDir(r, d.ino), d.names.lost(r, d.ino))
+	return r.end(fs.guard.checkPublish(r, d.ino, gone(err)))
 }
 
 // syncedNames is until when a handle has told of changes of names that were lost: no other handle's fsync does that for it.
@@ -146,5 +144,5 @@ func (s *syncedNames) lost(r *request, i cfs.Ino) error {
 	if r.Err() == nil {
 		s.until = time.Now()
 	}
-	return r.fs.NamesLost(i, since)
+	return r.fs.guard.namesLost(r, i, since)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/claudefs/claudefs/fuse/internal/handover"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/fuse/internal/passthrough"
+	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -26,6 +27,7 @@ type openFile struct {
 	flags  uint32
 	file   file
 	opened time.Time
+	opener loss.Writer
 	locks  lockOwners
 	names  syncedNames
 	slot   handover.Slot // in the handle log
@@ -93,6 +95,7 @@ func openFlags(flags uint32) uint32 {
 func (fs *fileSystem) install(r *request, ino cfs.Ino, f file, flags uint32, out *gofuse.OpenOut) (*openFile, error) {
 	h := &openFile{ino: ino, flags: openFlags(flags), file: f, opened: time.Now(), names: syncedNames{until: r.start}}
 	h.fresh = r.op == opCreate || flags&syscall.O_TRUNC != 0
+	h.noteOpener(r)
 	var err error
 	if out.Fh, err = fs.files.add(h); err != nil {
 		return nil, fs.abandon(r, h, err)
@@ -279,7 +282,7 @@ func (fs *fileSystem) handle(fh uint64) (*openFile, error) {
 func (fs *fileSystem) handleForWrite(r *request, fh uint64) (*openFile, error) {
 	h, err := fs.handle(fh)
 	if err == nil {
-		err = fs.guard.checkWrite(r, h.ino)
+		err = fs.guard.checkWrite(r, h)
 	}
 	return h, err
 }
@@ -297,7 +300,7 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 	h, err := fs.handleForWrite(r, in.Fh)
 	if err != nil {
 		if in.WriteFlags&gofuse.WRITE_CACHE != 0 {
-			fs.guard.pagesLost(r.node)
+			fs.guard.pagesRefused(r.node, data, in.Offset, err)
 		}
 		return 0, r.end(err)
 	}
@@ -313,7 +316,8 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 	if h.usesPages(in.Flags) || in.WriteFlags&gofuse.WRITE_CACHE != 0 {
 		fs.pageCache.noteWrite(h.ino)
 	}
-	r.origin = client.Origin{Opened: h.opened, Deferred: in.WriteFlags&gofuse.WRITE_CACHE != 0}
+	mapped := in.WriteFlags&gofuse.WRITE_CACHE != 0
+	r.origin = client.Origin{Opened: h.opened, Deferred: mapped, Mapped: mapped}
 	if r.origin.Deferred {
 		r.interrupt = nil // The kernel does not send the pages again.
 	} else if err := h.clearPrivs(r, fs, in); err != nil { // As on a local disk, a store clears none.
@@ -421,10 +425,7 @@ func (fs *fileSystem) Fsync(cancel <-chan struct{}, in *gofuse.FsyncIn) gofuse.S
 	if err == nil {
 		h.pass.Synced()
 	}
-	if err == nil || err == errHandleLost {
-		err = cmp.Or(fs.guard.checkVouch(r, r.node), err)
-	}
-	return r.end(err)
+	return r.end(fs.guard.checkPublish(r, r.node, err))
 }
 
 // Release is the last close of a handle. Nobody waits for it, and nothing but

@@ -49,7 +49,8 @@ type fileSystem struct {
 	mappingWarnings mappingWarnings
 
 	handleLog     *handover.Log // nil unless the mount is recoverable
-	guard         *lossGuard    // nil unless the mount has been recovered
+	guard         *lossGuard
+	jobs          jobCache
 	retries       retries
 	rechecker     rechecker
 	movedDirs     movedDirs
@@ -107,6 +108,7 @@ func newFileSystem(b backend, log *slog.Logger, m *Metrics) *fileSystem {
 		metrics:         m,
 		foreignProc:     procIsForeign(),
 		threads:         procThreads{},
+		jobs:            jobCache{source: procThreads{}},
 		signalGrace:     hiddenSignalGrace,
 		mappingWarnings: mappingWarnings{rate: rate.Sometimes{First: mappingWarningBurst, Interval: time.Minute}},
 		pageCache:       newPageCache(),
@@ -114,6 +116,7 @@ func newFileSystem(b backend, log *slog.Logger, m *Metrics) *fileSystem {
 		stop:            make(chan struct{}),
 		giving:          giving{of: map[cfs.Ino]chan struct{}{}, resize: map[cfs.Ino]int{}},
 	}
+	fs.guardLosses()
 	fs.caches, fs.rechecker.fs = newCaches(fs), fs
 	fs.sizer = sizer{fs: fs, updates: make(chan struct{}, maxSizeUpdates)}
 	return fs

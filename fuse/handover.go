@@ -150,7 +150,7 @@ func Resume(ctx context.Context, cfg Config, h *Handover, commit func() error) (
 	if err != nil {
 		return nil, err
 	}
-	losses, lockLost := s.inheritLosses(state)
+	history := s.inheritHistory(state)
 	d, err := kernel.Reattach(s.successorConfig(cfg), s.fs, h.Files[0], state.DevState)
 	if err != nil {
 		return nil, err
@@ -159,7 +159,7 @@ func Resume(ctx context.Context, cfg Config, h *Handover, commit func() error) (
 		return nil, errors.Join(err, d.Discard())
 	}
 	_ = h.Files[0].Close() // The server has duplicates.
-	s.continueWith(cfg, d, m, losses, lockLost)
+	s.continueWith(cfg, d, m, history)
 	return s, nil
 }
 
@@ -172,30 +172,33 @@ func (s *Server) successorConfig(cfg Config) kernel.Config {
 	return k
 }
 
-// inheritLosses returns what the log of a suspended mount says about its recoveries. losses is nil
-// if the mount has never been recovered.
-func (s *Server) inheritLosses(state *handover.State) (losses *handover.Losses, lockLost map[uint64]bool) {
-	if !handover.Predates(0, state.LastFile) {
-		return nil, nil
-	}
+// inheritHistory reads the log of a suspended mount, if it has one. Daemons up to release 0.4.0
+// keep their ledger only there.
+func (s *Server) inheritHistory(state *handover.State) handover.History {
+	recovered := handover.Predates(0, state.LastFile)
 	logged, err := handover.ReadLog(mountkeep.Dir(s.dev))
-	if err != nil {
+	if err != nil && recovered {
 		s.log.Warn("cannot read what the mount has lost in earlier recoveries", "err", err)
-		return nil, nil
 	}
-	return logged.Losses(), logged.LockLost()
+	// An earlier mount with the same device number may have left its log behind.
+	if err != nil || !recovered && logged.Session != s.client.Session() {
+		return handover.History{UnknownPast: recovered}
+	}
+	s.fs.ledger.Load(logged.Losses())
+	history := logged.History()
+	history.UnknownPast = history.UnknownPast && recovered
+	return history
 }
 
-// continueWith starts to serve the handles of a previous daemon. losses may be nil.
-func (s *Server) continueWith(cfg Config, d *kernel.Dev, m *handover.Mount, losses *handover.Losses, lockLost map[uint64]bool) {
-	if losses != nil {
-		s.fs.guardLosses(losses)
-	}
+// continueWith starts to serve the handles of a previous daemon.
+func (s *Server) continueWith(cfg Config, d *kernel.Dev, m *handover.Mount, history handover.History) {
+	s.fs.guard.unknownPast = history.UnknownPast
 	s.fs.Connect(d.Conn())
 	releasePins := s.fs.pass.Restore(m)
 	s.fs.restore(m)
-	for fh := range lockLost {
-		if h, ok := s.fs.files.get(fh); ok {
+	for fh, h := range s.fs.files.all {
+		h.opener = history.Openers[fh]
+		if history.LockLost[fh] {
 			s.fs.guard.fence(h)
 		}
 	}

@@ -26,7 +26,7 @@ func (fs *fileSystem) unpinned(i cfs.Ino, flags uint32) kernel.IOMode {
 
 // setMode records the I/O mode of a new handle, and puts it into the reply.
 func (fs *fileSystem) setMode(h *openFile, mode kernel.IOMode, out *gofuse.OpenOut) {
-	h.mode, h.slot = mode, fs.handleLog.AddHandle(out.Fh, h.ino, h.flags, mode, 0)
+	h.mode, h.slot = mode, fs.handleLog.AddHandle(out.Fh, h.ino, h.flags, mode, 0, h.opener)
 	h.view.setMode(mode)
 	out.OpenFlags |= mode.OpenFlags()
 	out.BackingID = h.pass.BackingID()

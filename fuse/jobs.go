@@ -1,90 +1,115 @@
 package fuse
 
 import (
+	"hash/crc32"
 	"sync"
 	"time"
 
 	"github.com/prometheus/procfs"
-	"golang.org/x/sys/unix"
 
-	"github.com/claudefs/claudefs/fuse/internal/handover"
-)
-
-// A loss is reported once to each job, so that one job cannot consume another's error. A job is a
-// process that was running at the recovery, with the processes that it has started since. Its value
-// is that process's ID, or one of these.
-const (
-	// laterSessions are the processes whose session, as of setsid(2), began after the recovery.
-	laterSessions handover.Job = 0
-	// hiddenProcesses are those that /proc does not show.
-	hiddenProcesses = ^handover.Job(0)
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/fusehost"
+	"github.com/claudefs/claudefs/internal/loss"
 )
 
 const (
-	// tick is the unit of the times in /proc/PID/stat.
-	tick = 10 * time.Millisecond
 	// maxAncestors bounds the search for a job.
 	maxAncestors = 256
-	// maxCachedJobs and jobCacheTTL bound the cache of jobs. A thread ID is not reused so soon.
-	maxCachedJobs = 4096
-	jobCacheTTL   = time.Second
+	// maxCachedThreads and threadCacheTTL bound a threadCache. A thread ID is not reused so soon.
+	maxCachedThreads = 4096
+	threadCacheTTL   = time.Second
 )
 
-// ticksSinceBoot returns the start time that a process would have if it started now.
-func ticksSinceBoot() uint64 {
-	var now unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &now) // Every supported kernel has this clock.
-	return uint64(now.Nano() / int64(tick))
+// requestCaller implements loss.Caller for a request.
+type requestCaller request
+
+func (r *request) caller() *requestCaller { return (*requestCaller)(r) }
+
+// User implements loss.Caller.
+func (c *requestCaller) User() cfs.User {
+	// With an ID map, the kernel names only the callers that create an inode. It sends a release and a
+	// write-back on behalf of no user, with the ID 0.
+	if c.fs.idmap || c.op == opRelease || c.origin.Deferred {
+		return cfs.AnyUser
+	}
+	return cfs.UserOf(c.cred.UID)
 }
 
-// jobCache remembers the jobs of the threads that have just made requests.
+// Writer implements loss.Caller.
+func (c *requestCaller) Writer() loss.Writer {
+	w := loss.Writer{User: c.User()}
+	if w.User != cfs.AnyUser && c.pid != 0 {
+		w.Group = c.fs.jobs.groups.get(threadKey{tid: c.pid}, func() uint32 { return c.fs.jobs.source.ControlGroup(c.pid) })
+	}
+	return w
+}
+
+// Job implements loss.Caller.
+func (c *requestCaller) Job(ticks uint64) loss.Job {
+	return loss.Job(c.fs.jobs.roots.get(threadKey{c.pid, ticks}, func() uint32 { return uint32(c.fs.jobs.source.Job(c.pid, ticks)) }))
+}
+
+// jobCache has the control groups and the jobs of the threads that have just made requests.
 type jobCache struct {
+	source        fusehost.Jobs
+	groups, roots threadCache
+}
+
+// threadCache remembers a fact about threads for a moment. The zero value is empty.
+type threadCache struct {
 	mu    sync.Mutex
 	since time.Time
-	jobs  map[jobKey]handover.Job
+	facts map[threadKey]uint32
 }
 
-type jobKey struct {
+type threadKey struct {
 	tid   uint32
 	ticks uint64
 }
 
-// jobOf returns a thread's job with regard to the recovery at a time.
-func (c *jobCache) jobOf(tid uint32, ticks uint64) handover.Job {
-	key := jobKey{tid, ticks}
+// get returns a thread's fact. It calls find, with no lock held, if that is not cached.
+func (c *threadCache) get(key threadKey, find func() uint32) uint32 {
 	c.mu.Lock()
-	if len(c.jobs) >= maxCachedJobs || time.Since(c.since) > jobCacheTTL {
-		c.jobs, c.since = map[jobKey]handover.Job{}, time.Now()
+	if len(c.facts) >= maxCachedThreads || time.Since(c.since) > threadCacheTTL {
+		c.facts, c.since = map[threadKey]uint32{}, time.Now()
 	}
-	job, ok := c.jobs[key]
+	fact, ok := c.facts[key]
 	c.mu.Unlock()
 	if !ok {
-		job = findJob(tid, ticks)
+		fact = find()
 		c.mu.Lock()
-		c.jobs[key] = job
+		c.facts[key] = fact
 		c.mu.Unlock()
 	}
-	return job
+	return fact
 }
 
-func findJob(tid uint32, ticks uint64) handover.Job {
-	thread, err := procfs.NewProc(int(tid))
+// ControlGroup implements fusehost.Jobs. A successor compares the values, so the hash must not
+// change.
+func (procThreads) ControlGroup(tid uint32) uint32 {
+	groups, err := statusOf(tid, "cgroup")
 	if err != nil {
-		return hiddenProcesses
+		return 0
 	}
-	status, err := thread.NewStatus()
-	for pid, depth := status.TGID, 0; err == nil && depth < maxAncestors; depth++ {
-		var stat procfs.ProcStat
-		switch stat, err = processStat(pid); {
+	return max(crc32.ChecksumIEEE(groups), 1)
+}
+
+// Job implements fusehost.Jobs.
+func (p procThreads) Job(tid uint32, ticks uint64) loss.Job {
+	pid := int(p.Process(tid))
+	for range maxAncestors {
+		switch stat, err := processStat(pid); {
 		case err != nil:
+			return loss.HiddenJobs
 		case stat.Starttime <= ticks:
-			return handover.Job(pid)
+			return loss.Job(pid)
 		case stat.Session == pid:
-			return laterSessions
+			return loss.LaterSessions
+		default:
+			pid = stat.PPID
 		}
-		pid = stat.PPID
 	}
-	return hiddenProcesses
+	return loss.HiddenJobs
 }
 
 func processStat(pid int) (procfs.ProcStat, error) {
@@ -93,4 +118,15 @@ func processStat(pid int) (procfs.ProcStat, error) {
 		return procfs.ProcStat{}, err
 	}
 	return p.Stat()
+}
+
+// noteOpener records who has opened a new handle. Only a writer's control group matters.
+func (h *openFile) noteOpener(r *request) {
+	h.opener = loss.Writer{User: r.caller().User()}
+	if h.writes() {
+		h.opener = r.caller().Writer()
+	}
+	if f, ok := h.file.(interface{ OpenedBy(loss.Writer) }); ok {
+		f.OpenedBy(h.opener)
+	}
 }

@@ -3,47 +3,44 @@ package fuse
 import (
 	"cmp"
 	"context"
-	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/fuse/internal/handover"
+	"github.com/claudefs/claudefs/internal/loss"
 )
 
 var (
-	errChangesLost = cfs.Errorf("", cfs.IO, "unsynced changes were lost with the mount's previous daemon")
-	errIncomplete  = cfs.Errorf("", cfs.IO, "the file lost data with the mount's previous daemon: rewrite or remove it")
-	errNameOrder   = cfs.Errorf("", cfs.IO, "the new name could claim earlier changes that were lost with the mount's previous daemon")
-	errLockLost    = cfs.Errorf("", cfs.IO, "a lock was lost with the mount's previous daemon: close the descriptors that held it")
+	errIncomplete = cfs.Errorf("", cfs.IO, "the file lost data with the mount's previous daemon: rewrite or remove it")
+	errLockLost   = cfs.Errorf("", cfs.IO, "a lock was lost with the mount's previous daemon: close the descriptors that held it")
 )
 
-// lossGuard keeps a recovered mount from vouching for what its daemons have lost. The rules are in
-// docs/dev/design/client-failures.md. A nil lossGuard allows everything.
+// lossGuard applies the client's ledger to the requests that would present a lost change as
+// durable. The client itself checks new names. The rules are in docs/dev/design/client-failures.md.
 type lossGuard struct {
 	b         backend // without the guard
 	unlocking *unlocking
-	losses    *handover.Losses
-	jobs      jobCache
+	// unknownPast is set if an earlier daemon may have lost changes that it did not record.
+	unknownPast bool
 
 	fenced  atomic.Bool // holders is not empty
 	mu      sync.Mutex
-	holders map[*openFile]struct{} // the handles whose locks were lost
+	holders map[*openFile]struct{} // the handles whose locks did not survive a recovery
 }
 
-// guardLosses puts a lossGuard in front of the backend. The file system must not be connected yet.
-func (fs *fileSystem) guardLosses(losses *handover.Losses) {
-	g := &lossGuard{b: fs.backend, unlocking: &fs.unlocking, losses: losses, holders: map[*openFile]struct{}{}}
+// guardLosses puts a lossGuard in front of the backend.
+func (fs *fileSystem) guardLosses() {
+	g := &lossGuard{b: fs.backend, unlocking: &fs.unlocking, holders: map[*openFile]struct{}{}}
 	fs.guard = g
 	fs.namespace, fs.xattrs = guardedNames{fs.namespace, g}, guardedXattrs{fs.xattrs, g}
 	fs.inodes, fs.tmpfiles = guardedInodes{fs.inodes, g}, guardedTmpfiles{fs.tmpfiles, g}
 }
 
-// fence makes changes fail until a handle that has lost a lock is released.
+// fence makes its user's changes fail until a handle that has lost a lock is released.
 func (g *lossGuard) fence(h *openFile) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -61,122 +58,95 @@ func (g *lossGuard) released(h *openFile) {
 	}
 }
 
-// checkFence fails while a descriptor is open whose lock another client may have taken.
-func (g *lossGuard) checkFence(ctx context.Context) error {
-	if g == nil || !g.fenced.Load() {
+// fencing returns the handles whose lost locks keep a user from changing an inode, which may be 0.
+func (g *lossGuard) fencing(u cfs.User, i cfs.Ino) (holders []*openFile) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	root := cfs.UserOf(0)
+	for h := range g.holders {
+		if holder := h.opener.User; holder.MayBe(u) || holder == root || u == root || h.ino == i {
+			holders = append(holders, h)
+		}
+	}
+	return holders
+}
+
+// checkFence fails a change while a descriptor is open whose lock another client may have taken, if
+// that lock concerns the caller or the inode i.
+func (g *lossGuard) checkFence(ctx context.Context, i cfs.Ino) error {
+	if !g.fenced.Load() {
 		return nil
 	}
-	g.mu.Lock()
-	holders := slices.Collect(maps.Keys(g.holders))
-	g.mu.Unlock()
+	return g.checkFenceOf(ctx, loss.CallerOf(ctx).User(), i)
+}
+
+func (g *lossGuard) checkFenceOf(ctx context.Context, u cfs.User, i cfs.Ino) error {
 	var closed []leaving // close(2) returns before the release.
-	for _, h := range holders {
+	for _, h := range g.fencing(u, i) {
 		closed = append(closed, g.unlocking.now(h.ino)...)
 	}
-	if released(ctx, closed); g.fenced.Load() {
+	released(ctx, closed)
+	if len(g.fencing(u, i)) > 0 {
 		return errLockLost
 	}
 	return nil
 }
 
-// key returns the key of an inode's loss. The log has the cluster's number for the mount's root.
-func (g *lossGuard) key(i cfs.Ino) handover.LossKey {
+// inCluster returns the number by which the ledger knows an inode.
+func (g *lossGuard) inCluster(i cfs.Ino) cfs.Ino {
 	if i == cfs.RootIno {
-		i = cmp.Or(g.b.root, i)
+		return cmp.Or(g.b.root, i)
 	}
-	return handover.InodeKey(i)
-}
-
-// jobOf returns the job that has made a request, with regard to a loss.
-func (g *lossGuard) jobOf(ctx context.Context, loss handover.Loss) handover.Job {
-	if r, ok := ctx.(*request); ok {
-		return g.jobs.jobOf(r.pid, loss.Ticks)
-	}
-	return hiddenProcesses
-}
-
-// report reports whether there is a loss that the caller's job has not seen. It has then.
-func (g *lossGuard) report(ctx context.Context, key handover.LossKey) bool {
-	loss, ok := g.losses.Get(key)
-	if !ok {
-		return false
-	}
-	job := g.jobOf(ctx, loss)
-	if !g.losses.IsNew(key, job) {
-		return false
-	}
-	g.losses.MarkSeen(key, job)
-	return true
+	return i
 }
 
 // checkIncomplete fails for a file that has lost data and was never synced. If another mount has
 // changed the file since, it counts as rewritten.
 func (g *lossGuard) checkIncomplete(ctx context.Context, i cfs.Ino) error {
-	loss, _ := g.losses.Get(g.key(i))
-	if !loss.Incomplete {
+	mtimeNS, incomplete := g.b.ledger.Incomplete(i)
+	if !incomplete {
 		return nil
 	}
 	if a, err := g.b.GetAttr(ctx, i); err != nil {
 		return gone(err)
-	} else if a.MtimeNS == loss.MtimeNS {
+	} else if a.MtimeNS == mtimeNS {
 		return errIncomplete
 	}
-	loss.Incomplete = false
-	g.losses.Put(g.key(i), loss)
+	g.b.ledger.SetIncomplete(i, 0, false)
 	return nil
 }
 
-// checkVouch is called before a request succeeds that vouches for an inode: fsync, rename or link.
-func (g *lossGuard) checkVouch(ctx context.Context, i cfs.Ino) error {
-	if g == nil {
-		return nil
-	}
-	if _, ok := g.losses.Get(g.key(i)); !ok {
-		return nil
-	}
-	err := g.checkIncomplete(ctx, i)
-	if err == nil && g.report(ctx, g.key(i)) {
-		err = errChangesLost
-	}
-	if err != nil {
-		g.report(ctx, handover.NamesKey(0)) // The job knows of the loss now.
-	}
-	return err
+// reportsLoss reports whether a call with this result can be the one that tells a job of a loss.
+func reportsLoss(ctx context.Context, result error) bool {
+	return ctx.Err() == nil && (result == nil || errnoOf(result) == syscall.EIO)
 }
 
-// checkSyncFS is called before syncfs(2) succeeds. sync(2) sends the same request, but discards its
-// result.
-func (g *lossGuard) checkSyncFS(r *request) error {
-	if g == nil {
-		return nil
+// checkPublish returns the result of an fsync, a rename or a link of an inode, given that so far.
+func (g *lossGuard) checkPublish(ctx context.Context, i cfs.Ino, result error) error {
+	if !g.b.ledger.Has(g.inCluster(i)) || !reportsLoss(ctx, result) {
+		return result
 	}
-	if _, ok := g.losses.Get(handover.MountKey()); !ok || syscallOf(r.pid) == unix.SYS_SYNC || !g.report(r, handover.MountKey()) {
-		return nil
-	}
-	g.report(r, handover.NamesKey(0))
-	return errChangesLost
+	return cmp.Or(result, g.checkIncomplete(ctx, i), g.b.ledger.Check(loss.CallerOf(ctx), loss.Publish, g.inCluster(i)))
 }
 
-// checkNewName is called before a name is added to a directory. The name could mark earlier work as
-// complete, so it fails once for each job if data or names were lost in or below the directory.
-func (g *lossGuard) checkNewName(ctx context.Context, dir cfs.Ino) error {
-	if err := g.checkFence(ctx); err != nil {
-		return err
+// namesLost returns the cause of a loss of the caller's change to an inode's names since a time.
+func (g *lossGuard) namesLost(r *request, i cfs.Ino, since time.Time) error {
+	return g.b.ledger.NamesLost(r.caller().User(), g.inCluster(i), since)
+}
+
+// checkSyncFS returns the result of syncfs(2), given that so far. sync(2) sends the same request,
+// but discards its result.
+func (g *lossGuard) checkSyncFS(r *request, result error) error {
+	if g.b.ledger.Version() == 0 || !reportsLoss(r, result) || syscallOf(r.pid) == unix.SYS_SYNC {
+		return result
 	}
-	loss, ok := g.losses.Get(handover.NamesKey(cfs.Ino(g.key(dir).ID)))
-	if ok && g.jobOf(ctx, loss) != laterSessions && g.report(ctx, handover.NamesKey(0)) {
-		return errNameOrder
-	}
-	return nil
+	return cmp.Or(result, g.b.ledger.Check(r.caller(), loss.SyncFS, 0))
 }
 
 // checkOpen refuses to open an incomplete file, unless the caller may be about to empty it.
 func (g *lossGuard) checkOpen(ctx context.Context, i cfs.Ino, flags uint32) error {
-	if g == nil {
-		return nil
-	}
 	if flags&syscall.O_ACCMODE != syscall.O_RDONLY {
-		if err := g.checkFence(ctx); err != nil {
+		if err := g.checkFence(ctx, i); err != nil {
 			return err
 		}
 	}
@@ -186,26 +156,23 @@ func (g *lossGuard) checkOpen(ctx context.Context, i cfs.Ino, flags uint32) erro
 	return g.checkIncomplete(ctx, i)
 }
 
-// checkWrite is called before a file's content changes, unless the file is being emptied.
-func (g *lossGuard) checkWrite(ctx context.Context, i cfs.Ino) error {
-	if g == nil {
-		return nil
+// checkWrite is called before a file's content changes through a handle. The change belongs to the
+// user who has opened that, because the kernel names none for a write-back.
+func (g *lossGuard) checkWrite(ctx context.Context, h *openFile) error {
+	if g.fenced.Load() {
+		if err := g.checkFenceOf(ctx, h.opener.User, h.ino); err != nil {
+			return err
+		}
 	}
-	if err := g.checkFence(ctx); err != nil {
-		return err
-	}
-	return g.checkIncomplete(ctx, i)
+	return g.checkIncomplete(ctx, h.ino)
 }
 
-// pagesLost records that the kernel's dirty pages of a file could not be written back.
-func (g *lossGuard) pagesLost(i cfs.Ino) {
-	if g == nil {
-		return
+// pagesRefused saves dirty pages that could not be written back, and records their loss.
+func (g *lossGuard) pagesRefused(i cfs.Ino, data []byte, off uint64, cause error) {
+	if g.b.saveRefused != nil {
+		g.b.saveRefused(i, data, off, cause)
 	}
-	if _, known := g.losses.Get(g.key(i)); !known {
-		g.losses.Put(g.key(i), handover.Loss{Ticks: ticksSinceBoot()})
+	if !g.b.ledger.Has(i) {
+		g.b.ledger.Record(loss.Incident{Inodes: []cfs.Ino{i}, Data: true, Cause: cause})
 	}
 }
-
-// hasUnknownPast reports whether an earlier daemon may have lost changes that it did not record.
-func (g *lossGuard) hasUnknownPast() bool { return g == nil || g.losses.UnknownPast }

@@ -9,7 +9,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/fuse/internal/handover"
+	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
@@ -30,23 +30,19 @@ func TestLossIsReportedOnceToEachJob(t *testing.T) {
 		t.Skip("/proc does not show this process")
 	}
 	self, other := uint32(os.Getpid()), startProcess(t, false)
-	loss := handover.Loss{Ticks: ticksSinceBoot()}
-	testkit.Eventually(t, "the next tick", func() bool { return ticksSinceBoot() > loss.Ticks })
+	fs := newFileSystem(newMemFS().backend(), testLogger(t), NewMetrics(nil))
+	fs.ledger.Record(loss.Incident{Dirs: []cfs.Ino{cfs.RootIno}})
+	ticks := loss.Ticks()
+	testkit.Eventually(t, "the next tick", func() bool { return loss.Ticks() > ticks })
 	child, later, latest := startProcess(t, false), startProcess(t, true), startProcess(t, true)
 
-	fs, losses := newFileSystem(newMemFS().backend(), testLogger(t), NewMetrics(nil)), handover.NewLosses()
-	losses.Put(handover.MountKey(), loss)
-	losses.Put(handover.NamesKey(0), loss)
-	losses.Put(handover.NamesKey(cfs.RootIno), loss)
-	fs.guardLosses(losses)
 	header := func(pid uint32) gofuse.InHeader {
 		return gofuse.InHeader{NodeId: uint64(cfs.RootIno), Caller: gofuse.Caller{Pid: pid}}
 	}
 	syncfs := func(pid uint32) gofuse.Status { return fs.SyncFS(nil, new(header(pid))) }
-	names := 0
-	mkdir := func(pid uint32) gofuse.Status {
-		names++
-		return fs.Mkdir(nil, &gofuse.MkdirIn{InHeader: header(pid), Mode: 0o755}, string(rune('a'+names)), &gofuse.EntryOut{})
+	mkdir := func(pid uint32) gofuse.Status { // The client makes this check.
+		r := fs.begin(opMkdir, nil, new(header(pid)))
+		return r.end(fs.ledger.Check(loss.CallerOf(r), loss.NewName, cfs.RootIno))
 	}
 	for i, step := range []struct {
 		call func(uint32) gofuse.Status

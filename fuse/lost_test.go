@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/loss"
 )
 
 // lose has the backend say that something of an inode was lost just now.
@@ -17,6 +18,7 @@ func (b *passBed) lose(name string) {
 	b.m.mu.Lock()
 	defer b.m.mu.Unlock()
 	n.lost = time.Now()
+	b.s.fs.ledger.Record(loss.Incident{Inodes: []cfs.Ino{n.attr.Ino}, Cause: cfs.NoSession})
 }
 
 // TestEveryDescriptorTellsOfLostNames once, if it was open then.

@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/internal/passthrough"
+	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -60,7 +61,7 @@ func newMemFS() *memFS {
 }
 
 func (m *memFS) backend() backend {
-	return backend{namespace: m, inodes: m, syncer: m, leases: m, pageRights: m, xattrs: m, copier: m, tmpfiles: m, locker: &m.locks, cpus: m.cpus, payloadBytes: m.payload, passTuning: m.tuning}
+	return backend{ledger: loss.NewLedger(), namespace: m, inodes: m, syncer: m, leases: m, pageRights: m, xattrs: m, copier: m, tmpfiles: m, locker: &m.locks, cpus: m.cpus, payloadBytes: m.payload, passTuning: m.tuning}
 }
 
 // enter counts a call, runs the hook and takes the lock.
@@ -564,7 +565,7 @@ func (m *memFS) SyncDir(ctx context.Context, ino cfs.Ino) error {
 	return nil
 }
 
-func (m *memFS) NamesLost(ino cfs.Ino, since time.Time) error {
+func (m *memFS) WritesLost(ino cfs.Ino, since time.Time) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if n := m.nodes[ino]; n != nil && n.lost.After(since) {
@@ -572,8 +573,6 @@ func (m *memFS) NamesLost(ino cfs.Ino, since time.Time) error {
 	}
 	return nil
 }
-
-func (m *memFS) WritesLost(ino cfs.Ino, since time.Time) error { return m.NamesLost(ino, since) }
 
 func (d *memDir) Rewind() { d.entries = nil }
 

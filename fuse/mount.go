@@ -433,6 +433,9 @@ func Simulate(cfg Config, k fusehost.Kernel) error {
 	}
 	fs := s.fs
 	fs.threads, fs.foreignProc, fs.caches.flusher = k, false, modelFlusher{}
+	if jobs, ok := k.(fusehost.Jobs); ok {
+		fs.jobs.source = jobs
+	}
 	fs.Connect(kernel.ModelConn(k, cfg.Root))
 	k.Connect(fs, func() { close(fs.stop) })
 	return nil

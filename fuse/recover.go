@@ -46,8 +46,9 @@ func (s *Server) makeRecoverable(cfg Config) {
 
 // populateLog records the mount's current state in a new log.
 func (s *Server) populateLog(l *handover.Log) {
-	if g := s.fs.guard; g != nil {
-		g.losses.SetLog(l)
+	s.fs.ledger.SetJournal(l)
+	if s.fs.guard.unknownPast {
+		l.MarkUnknownPast()
 	}
 	for fh, h := range s.fs.files.all {
 		var state handover.HandleFlags
@@ -57,7 +58,7 @@ func (s *Server) populateLog(l *handover.Log) {
 		if h.lockLost {
 			state |= handover.HandleLockLost
 		}
-		h.slot = l.AddHandle(fh, h.ino, h.flags, h.mode, state)
+		h.slot = l.AddHandle(fh, h.ino, h.flags, h.mode, state, h.opener)
 		for o := range h.locks.all {
 			h.locks.all[o] = l.AddHandleOwner(h.slot, fh, o.kind, o.owner)
 		}
@@ -104,7 +105,7 @@ func Recover(ctx context.Context, cfg Config, dev string, fd int) (*Server, erro
 	}
 	// The old session's leases cover the kernel's caches until they expire.
 	cachesExpire := time.Now().Add(maxKernelTTL)
-	r, err := logged.Recover(ctx, handover.Successor{Client: cfg.Client, Cache: cfg.Cache, Ticks: ticksSinceBoot(), EndSession: func() {
+	r, err := logged.Recover(ctx, handover.Successor{Client: cfg.Client, Cache: cfg.Cache, EndSession: func() {
 		time.Sleep(time.Until(cachesExpire))
 		if err := cfg.Client.EndSession(ctx, logged.Session); err != nil {
 			s.log.Debug("the previous daemon's session has ended, or will time out", "err", err)
@@ -122,7 +123,7 @@ func Recover(ctx context.Context, cfg Config, dev string, fd int) (*Server, erro
 		_ = d.Conn().CloseBacking(id) // An earlier attempt may have closed it.
 	}
 	s.reportRecovery(ctx, cfg, r)
-	s.continueWith(cfg, d, r.Mount, r.Losses, r.LockLost)
+	s.continueWith(cfg, d, r.Mount, r.History)
 	return s, nil
 }
 
@@ -140,10 +141,10 @@ func (s *Server) reportRecovery(ctx context.Context, cfg Config, r *handover.Rec
 	paths := pathsBelow(ctx, cfg.Client, cmp.Or(cfg.Root, cfs.RootIno), lost[:min(len(lost), maxLossesNamed)])
 	for i, p := range paths {
 		if i >= len(r.LostInodes) {
-			log.Error("a lock was lost: changes fail until the descriptors that held it are closed", "path", p)
+			log.Error("a lock was lost: its user's changes fail until the descriptors that held it are closed", "path", p)
 		} else {
-			loss, _ := r.Losses.Get(handover.InodeKey(lost[i]))
-			log.Error("unsynced changes were lost", "path", p, "refused_until_rewritten", loss.Incomplete)
+			_, incomplete := s.fs.ledger.Incomplete(lost[i])
+			log.Error("unsynced changes were lost", "path", p, "refused_until_rewritten", incomplete)
 		}
 	}
 	if r.Unknown {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/ratelimit"
 )
@@ -184,6 +185,8 @@ func (r *request) Value(key any) any {
 		if !r.origin.Opened.IsZero() {
 			return &r.origin
 		}
+	case loss.CallerKey{}:
+		return r.caller()
 	case client.Unclaimed{}:
 		return r.unclaimed
 	case client.Unheard{}:

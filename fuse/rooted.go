@@ -205,11 +205,6 @@ func (r rooted) WritesLost(ino cfs.Ino, since time.Time) error {
 	return r.b.syncer.WritesLost(ino, since)
 }
 
-// NamesLost is that of syncer.
-func (r rooted) NamesLost(ino cfs.Ino, since time.Time) error {
-	return r.b.syncer.NamesLost(r.in(ino), since)
-}
-
 // rootedDir is a listing. The root is in no directory below it, so only the parent may be changed.
 type rootedDir struct {
 	directory

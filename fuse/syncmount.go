@@ -44,7 +44,7 @@ func (fs *fileSystem) commitClosed(r *request, h *openFile) error {
 		err = cmp.Or(err, h.file.Flush(r), h.pass.WriteError())
 	}
 	h.names.mu.Lock()
-	err = cmp.Or(err, fs.NamesLost(h.ino, h.names.until))
+	err = cmp.Or(err, fs.guard.namesLost(r, h.ino, h.names.until))
 	h.names.mu.Unlock()
 	fs.distrust(h, err)
 	return err
@@ -54,10 +54,7 @@ func (fs *fileSystem) commitClosed(r *request, h *openFile) error {
 // back its own dirty pages.
 func (fs *fileSystem) SyncFS(cancel <-chan struct{}, h *gofuse.InHeader) gofuse.Status {
 	r := fs.begin(opSyncFS, cancel, h)
-	if err := syncMount(r); err != nil {
-		return r.end(err)
-	}
-	return r.end(fs.guard.checkSyncFS(r))
+	return r.end(fs.guard.checkSyncFS(r, syncMount(r)))
 }
 
 // Backlog is client.Client.Backlog, including the files that the kernel writes to the cache

@@ -5,12 +5,12 @@ import (
 	"os"
 	"syscall"
 	"testing"
-	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse/internal/passthrough"
+	"github.com/claudefs/claudefs/internal/loss"
 )
 
 // closeFixture calls the handlers of a mount without a kernel.
@@ -90,7 +90,7 @@ func TestCommitOnCloseReportsFailedCommit(t *testing.T) {
 func TestCommitOnCloseKeepsLostNamePending(t *testing.T) {
 	f := newCloseFixture(t, true)
 	ino, fh := f.open(syscall.O_WRONLY | syscall.O_CREAT)
-	f.m.nodes[ino].lost = time.Now()
+	f.fs.ledger.Record(loss.Incident{Inodes: []cfs.Ino{ino}, Cause: cfs.NoSession})
 	f.want("first flush", f.flush(fh), gofuse.EIO)
 	f.want("second flush", f.flush(fh), gofuse.EIO)
 	f.want("fsync", f.fs.Fsync(nil, &gofuse.FsyncIn{Fh: fh}), gofuse.EIO)

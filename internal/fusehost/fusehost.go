@@ -2,7 +2,11 @@
 // that they can run under the model in internal/sim/simkernel.
 package fusehost
 
-import gofuse "github.com/hanwen/go-fuse/v2/fuse"
+import (
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/claudefs/claudefs/internal/loss"
+)
 
 // Threads describes the threads that make requests.
 type Threads interface {
@@ -15,6 +19,14 @@ type Threads interface {
 	// Unprivileged returns the thread's supplementary groups. It reports whether the thread is known
 	// to act as uid, without a capability that overrides permissions.
 	Unprivileged(tid, uid uint32) (groups []uint32, ok bool)
+}
+
+// Jobs says which threads belong together. A Kernel may implement it.
+type Jobs interface {
+	// ControlGroup returns loss.Writer.Group for the thread.
+	ControlGroup(tid uint32) uint32
+	// Job returns the thread's job with regard to a loss at the given loss.Ticks.
+	Job(tid uint32, ticks uint64) loss.Job
 }
 
 // Kernel replaces /dev/fuse and /proc.

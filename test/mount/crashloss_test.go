@@ -66,7 +66,7 @@ func TestRecoveredMountReportsLosses(t *testing.T) {
 }
 
 func loseClosedFiles(t *testing.T, c *cluster.Cluster, other string) {
-	must(t, os.Mkdir(other+"/apart", 0o755))
+	must(t, errors.Join(os.Mkdir(other+"/apart", 0o755), os.Chmod(other+"/apart", 0o777)))
 	m, data := newRecoverable(t, c), posixcheck.Content(1, 1<<20)
 	second, takeOver, third, monitor, job := m.prepare(), m.prepare("--takeover"), m.prepare(), startJob(t), startJob(t)
 	at := func(name string) string { return m.point + "/d/" + name }
@@ -93,8 +93,11 @@ func loseClosedFiles(t *testing.T, c *cluster.Cluster, other string) {
 	second()
 
 	harness.AwaitText(t, c, "events", m.point+`" lost work with its daemon (files and directories with unsynced changes: 8,`)
-	if !job("touch %s/apart/done", m.point) || job("touch %s", at("done")) || !job("touch %s", at("done")) {
-		t.Error("a new name must fail once, and only in the directory that has lost data")
+	if !job("cd %s/apart && setpriv --reuid 1002 touch by-another-user", m.point) {
+		t.Error("another user's new name must not fail")
+	}
+	if job("touch %s/apart/done", m.point) || !job("touch %s/apart/done %s", m.point, at("done")) {
+		t.Error("the writer's new name must fail once, in any directory")
 	}
 	if monitor("sync %s", at("log")) || monitor("sync %s", at("")) || !monitor("sync %s %s", at("log"), at("")) {
 		t.Error("another job's fsync must fail once")

@@ -201,5 +201,10 @@ func (m *Machine) LoseLocks(s cfs.SessionID, now time.Time) bool {
 	return true
 }
 
-// LocksLost returns the arguments of the last LoseLocks. Handles from before then must not write.
+// BreakLocks records that another client has taken a lock of the file, although the session goes
+// on.
+func (m *Machine) BreakLocks(now time.Time) { m.locksLostAt = now }
+
+// LocksLost returns the session of the last LoseLocks, and when the file last lost a lock. Handles
+// from before then must not write.
 func (m *Machine) LocksLost() (cfs.SessionID, time.Time) { return m.locksLostIn, m.locksLostAt }

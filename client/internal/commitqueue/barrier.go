@@ -50,7 +50,6 @@ type closedData struct {
 	stallsNotified uint64
 	metadataStalls uint64    // how often the queue has lagged while the metadata disks were full
 	nextPoll       time.Time // of a queue that lags
-	late           lateCalls
 }
 
 // Close queues a barrier for the dirty data of a file. The caller must call Release.
@@ -102,43 +101,21 @@ func (q *Queue) IsNeeded(b *Barrier) bool {
 	return b.entry.num < q.newestName || b.entry.num <= q.due
 }
 
-// Release ends a barrier. If lost is nil, its data is committed or deleted. Otherwise the changes
-// and direct commands that depend on it fail.
-func (q *Queue) Release(b *Barrier, lost error) {
+// Release ends a barrier. If lost is nil, its data is committed or deleted. Otherwise the later
+// changes and direct commands of the file's writers fail, as after FailAfter.
+func (q *Queue) Release(b *Barrier, lost error, writers []cfs.User) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.resizeLocked(b, 0)
 	q.risks[b.risk]--
-	if b.entry.state = finished; lost != nil {
-		q.failAfterLocked(b.entry.num, cfs.Errorf("commit", cfs.IO, "the data of a file that was closed earlier was lost: %w", lost))
+	b.entry.state = finished
+	if lost != nil {
+		err := cfs.Errorf("commit", cfs.IO, "the data of a file that was closed earlier was lost: %w", lost)
+		q.failAfterLocked(b.entry.num, casualties{users: slices.Clone(writers), file: b.ino}, err)
 	}
 	if q.trimLocked(); len(q.commits) > 0 || len(q.order) > 0 && q.order[0].num <= q.due {
 		ctxsync.Signal(q.wake)
 	}
-}
-
-// FailAfter makes the changes and direct commands fail that follow a lost change, as if it were a
-// lost barrier. It must be called before that change is finished.
-func (q *Queue) FailAfter(e *Entry, lost error) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.failAfterLocked(e.num, cfs.Errorf("commit", cfs.IO, "an earlier rename was lost: %w", lost))
-}
-
-// failAfterLocked makes the changes and the gates after num fail.
-func (q *Queue) failAfterLocked(num uint64, err error) {
-	q.late.lostAt, q.late.err = time.Now(), err
-	for _, e := range slices.Backward(q.order) {
-		if e.num <= num {
-			break
-		}
-		if e.state != finished && e.err == nil && e.kind != kindBarrier {
-			if e.err = err; e.kind == kindChange {
-				q.failing++
-			}
-		}
-	}
-	q.makeDueLocked(q.next)
 }
 
 // Stall records that a put of a barrier's data has found the devices full. If report is set, the

@@ -28,9 +28,12 @@
 // An entry is sent after its dependencies, or after them in the same command. So the queue never
 // waits for another client's exclusive or range lease, and neither does the return of a lease.
 //
-// If a barrier's data is lost, the changes behind it fail; see also [Queue.FailAfter]. If full
-// devices block it, syncs and changes of names get cfs.NoSpace. If full metadata disks do, only new
-// changes fail, and syncs wait. In both cases, removals go ahead of it after [OvertakeAfter].
+// If a barrier's data is lost, the later changes of its writers fail. Another user's change fails
+// only if it uses a name or an inode of a failed one. See also [Queue.FailAfter] and [Queue.Fence].
+//
+// If full devices block a barrier, syncs and changes of names get cfs.NoSpace. If full metadata
+// disks do, only new changes fail, and syncs wait. In both cases, removals go ahead of it after
+// [OvertakeAfter].
 //
 // # Deadlines
 //

@@ -46,7 +46,8 @@ type Config struct {
 type Entry struct {
 	Session *session.Session
 	Cred    cfs.Cred // of a change
-	AnyUser bool     // a change that needs no Cred
+	NoCred  bool     // a change that needs no Cred
+	User    cfs.User // who loses a change, together with the later ones
 	Ops     []cfs.Op
 	Inodes  []cfs.Ino // that it changes
 	Renamed cfs.Ino   // an inode that it only renames, or 0
@@ -270,7 +271,7 @@ func (q *Queue) ClaimIDs() (ids []uint64) {
 	defer q.mu.Unlock()
 	seen := map[uint64]bool{}
 	for _, e := range q.order {
-		if e.kind != kindChange || e.state == finished || e.err != nil {
+		if !e.isLiveChange() {
 			continue
 		}
 		for _, id := range e.Ops[0].ClaimIDs() {

@@ -114,7 +114,7 @@ func (s *script) done(e *Entry, _ []cfs.Result, err error) {
 
 func (s *script) release(name string, lost error) {
 	for _, b := range s.barriers[name] {
-		s.q.Release(b, lost)
+		s.q.Release(b, lost, []cfs.User{cfs.AnyUser})
 	}
 	delete(s.barriers, name)
 }

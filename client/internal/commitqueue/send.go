@@ -2,6 +2,7 @@ package commitqueue
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -232,10 +233,10 @@ func (q *Queue) addLocked(b *Batch, e *Entry) bool {
 // suits reports whether e may share a command with the batch, which has one session and one user.
 func (b *Batch) suits(e *Entry) bool {
 	sameUser := !e.needsCred() || !b.hasCred || e.Cred.UID == b.Cred.UID && e.Cred.GID == b.Cred.GID
-	return sameUser && e.Session == b.Session && (e.err == nil) == (b.Err == nil)
+	return sameUser && e.Session == b.Session && errors.Is(e.err, b.Err)
 }
 
-func (e *Entry) needsCred() bool { return e.kind == kindChange && !e.AnyUser }
+func (e *Entry) needsCred() bool { return e.kind == kindChange && !e.NoCred }
 
 func (q *Queue) beginLocked(b *Batch, through uint64) {
 	if len(b.Entries) == 0 {
@@ -306,7 +307,7 @@ func (b *Batch) Finish(reply *cfs.Reply, err error, done func(e *Entry, results 
 			if e.state = waiting; e.kind == kindCommit {
 				q.commits = append(q.commits, e)
 			}
-		} else if e.err != nil {
+		} else if e.err != nil && e.kind == kindChange {
 			q.failing--
 		}
 	}
@@ -335,6 +336,8 @@ func (b *Batch) blame(reply *cfs.Reply, err error) (ended []*Entry, suspect *Ent
 		}
 	}
 	switch {
+	case errors.Is(err, errWithdrawn):
+		return nil, nil, nil
 	case err == nil || b.Err != nil || cfs.KindOf(err) == cfs.NoSession || wire.Transient(err):
 		return b.Entries, nil, err
 	case blamed == 0:

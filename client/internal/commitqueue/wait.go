@@ -1,6 +1,7 @@
 package commitqueue
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -12,6 +13,7 @@ import (
 
 // Direct describes a direct command.
 type Direct struct {
+	User    cfs.User
 	Ops     []cfs.Op
 	Inodes  []cfs.Ino // that it changes
 	Unknown bool      // it may change others too
@@ -41,8 +43,8 @@ func (q *Queue) Admit(ctx context.Context, d Direct) (leave func(), err error) {
 	}
 	if !slices.ContainsFunc(d.Ops, changesName) {
 		err = q.awaitLocked(ctx, never, func() uint64 { return q.lastLocked(d.Inodes...) })
-	} else if err = q.late.check(); err == nil && slices.ContainsFunc(q.order, holdsUp) {
-		err = q.passGateLocked(ctx, &Entry{Ops: d.Ops, Victim: d.Victim})
+	} else if slices.ContainsFunc(q.order, holdsUp) {
+		err = q.passGateLocked(ctx, &Entry{User: d.User, Ops: d.Ops, Inodes: d.Inodes, Victim: d.Victim})
 	}
 	if err != nil {
 		count(-1)
@@ -70,14 +72,12 @@ func (q *Queue) passGateLocked(ctx context.Context, gate *Entry) error {
 	if gate.removes() {
 		fail = never
 	}
-	err := q.waitLocked(ctx, fail, func() bool { return gate.state == finished || gate.err != nil })
+	// A failed gate waits too, so that its one error covers all losses ahead of it.
+	err := q.waitLocked(ctx, fail, func() bool { return gate.state == finished })
 	if gate.state = finished; gate.num > q.done {
 		q.dropFinishedLocked()
 	}
-	if err != nil {
-		return err
-	}
-	return gate.err
+	return cmp.Or(gate.err, err)
 }
 
 // Await waits for the changes to an inode. Like AwaitAll, it fails if the devices are full.

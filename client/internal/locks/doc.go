@@ -10,7 +10,8 @@
 //
 // An owner is a process or an open file description, as the front end defines it. Every request
 // first commits the file's dirty data, so that the next holder sees it. A canceled request leaves
-// no lock behind. Locks end with their session, and the owner's next request then fails once.
+// no lock behind. Locks end with their session, or when another client takes them during an
+// absence ([Table.Break]). The owner's next request then fails once.
 //
 // lockOwner.serial is held across commands. Table.mu comes after it, and is a leaf.
 package locks

@@ -83,6 +83,7 @@ func (t *Table) begin(s *session.Session, o *lockOwner, op *cfs.Op) (keep, decid
 			} else {
 				f.requests++
 			}
+			o.inFlight = true
 			t.mu.Unlock()
 			return keep, false, nil
 		case usable && !f.owed && f.session == s.ID && l.Type <= f.lease:

@@ -17,6 +17,9 @@ func (t *Table) Set(ctx context.Context, i cfs.Ino, l cfs.Lock, wait bool) error
 	}
 	o := t.ref(lockKey{i, l.Kind, l.Owner}, true)
 	defer t.unref(o)
+	if l.Type != cfs.LockNone {
+		t.noteUser(ctx, o)
+	}
 	wait = wait && l.Type != cfs.LockNone
 	for waiting := false; ; waiting = true {
 		err := t.attempt(ctx, o, l)
@@ -79,6 +82,7 @@ func (t *Table) Reclaim(ctx context.Context, i cfs.Ino, l cfs.Lock) error {
 		l.Start, l.End = 0, cfs.MaxLockEnd
 	}
 	o := t.ref(lockKey{i, l.Kind, l.Owner}, true)
+	t.noteUser(ctx, o)
 	if err := o.serial.Lock(ctx); err != nil {
 		t.unref(o)
 		return err
@@ -176,31 +180,23 @@ func (t *Table) apply(o *lockOwner, l cfs.Lock) error {
 
 // send grants a lock operation or commits it, and records its result. The caller holds o.serial.
 func (t *Table) send(o *lockOwner, op cfs.Op) error {
-	for l := op.Lock; ; {
+	for {
 		s := t.cfg.Session()
+		if err := t.settleBroken(s, o); err != nil {
+			return err
+		}
 		in, locked := t.held(o)
 		switch {
+		case t.takeFlag(&o.lost):
+			return cfs.Errorf("lock", cfs.NoSession, "another client took this owner's locks while this one was cut off")
 		case len(locked) > 0 && in != s.ID:
 			t.clear(o)
 			return cfs.Errorf("lock", cfs.NoSession, "this owner's locks were lost when session %d expired", in)
-		case len(locked) == 0 && l.Type == cfs.LockNone:
+		case len(locked) == 0 && op.Lock.Type == cfs.LockNone:
 			return nil
 		}
-		keep, decided, err := t.begin(s, o, &op)
-		if decided {
-			if t.cfg.Session() != s && errors.Is(err, cfs.NoSession) {
-				continue
-			}
-			return err
-		}
-		request := op
-		if keep {
-			request.Flags = cfs.LockKeep
-		}
-		t.publishBefore(o, &l)
-		res, err := t.cfg.Submit(t.ctx, s, request)
-		t.end(s, o, &request, res, err)
-		switch {
+		switch err := t.request(s, o, op); {
+		case t.isUnsettled(o): // Its locks were broken meanwhile.
 		case errors.Is(err, cfs.NoLease) && !op.Exclusive: // The next round returns that lease.
 		case errors.Is(err, cfs.NoSession) && t.cfg.Session() != s: // Any effect has ended with it.
 		default:
@@ -210,6 +206,21 @@ func (t *Table) send(o *lockOwner, op cfs.Op) error {
 			return err
 		}
 	}
+}
+
+// request is one round of send.
+func (t *Table) request(s *session.Session, o *lockOwner, op cfs.Op) error {
+	keep, decided, err := t.begin(s, o, &op)
+	if decided {
+		return err
+	}
+	if keep {
+		op.Flags = cfs.LockKeep
+	}
+	t.publishBefore(o, &op.Lock)
+	res, err := t.cfg.Submit(t.ctx, s, op)
+	t.end(s, o, &op, res, err)
+	return err
 }
 
 // isUnknown reports whether a command that has failed with err may still have taken effect.
@@ -222,7 +233,9 @@ func isUnknown(err error) bool {
 func (t *Table) end(s *session.Session, o *lockOwner, op *cfs.Op, res []cfs.Result, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if err == nil || isUnknown(err) && op.Lock.Type != cfs.LockNone {
+	o.inFlight = false
+	// A retry can return the saved reply of a request whose lock has been broken since.
+	if !o.unsettled && (err == nil || isUnknown(err) && op.Lock.Type != cfs.LockNone) {
 		t.recordLocked(o, s, &op.Lock)
 	} else {
 		t.publishLocked(o, o.locked)
@@ -235,6 +248,8 @@ func (t *Table) end(s *session.Session, o *lockOwner, op *cfs.Op, res []cfs.Resu
 		f.requests--
 	}
 	switch {
+	case keep && o.unsettled:
+		f.session, f.owed = s.ID, true
 	case keep && err == nil && res[0].Session == s.ID:
 		f.session, f.lease, f.used = s.ID, f.strongest(s.ID), time.Now()
 	case keep && isUnknown(err), errors.Is(err, cfs.NoLease) && !op.Exclusive:

@@ -3,12 +3,14 @@ package locks
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/client/internal/session"
+	"github.com/claudefs/claudefs/internal/loss"
 )
 
 // Config connects a Table to its client.
@@ -56,6 +58,12 @@ type lockOwner struct {
 	refs    int
 	session cfs.SessionID // that holds the locks
 	locked  lockedRanges
+	user    cfs.User
+	// inFlight is set between Table.begin and Table.end.
+	inFlight bool
+	// After Table.Break, lost is set until a request has reported the loss, and unsettled while the
+	// cluster may have a lock that the table has not recorded.
+	lost, unsettled bool
 }
 
 // New returns a Table with the result of an earlier Save, if any. Its requests fail once ctx ends.
@@ -63,7 +71,7 @@ func New(ctx context.Context, cfg Config, saved []Saved) *Table {
 	t := &Table{ctx: ctx, cfg: cfg, owners: map[lockKey]*lockOwner{}, waits: make(chan struct{}, MaxWaits), leases: newLeases()}
 	for _, l := range saved {
 		o := t.addOwnerLocked(lockKey{l.Ino, l.Kind, l.Owner})
-		o.session, o.locked = l.Session, l.Ranges
+		o.session, o.locked, o.user, o.lost = l.Session, l.Ranges, l.User, l.Lost
 		o.file.doubtful = true // The earlier process may have had a request without an outcome.
 	}
 	return t
@@ -93,7 +101,8 @@ func (t *Table) ref(k lockKey, create bool) *lockOwner {
 func (t *Table) unref(o *lockOwner) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if o.refs--; o.refs == 0 && len(o.locked) == 0 {
+	o.refs--
+	if o.refs == 0 && len(o.locked) == 0 && !o.lost {
 		delete(t.owners, o.lockKey)
 		delete(o.file.owners, o.owner)
 		t.leases.settle(o.file)
@@ -121,6 +130,47 @@ func (t *Table) clear(o *lockOwner) {
 	defer t.mu.Unlock()
 	o.locked = nil
 	t.publishLocked(o, nil)
+}
+
+// noteUser records the user of a request for a lock. An owner that two users share, through an
+// inherited descriptor, may act for either.
+func (t *Table) noteUser(ctx context.Context, o *lockOwner) {
+	user := loss.CallerOf(ctx).User()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(o.locked) > 0 && o.user != user {
+		user = cfs.AnyUser
+	}
+	o.user = user
+}
+
+// Holds reports whether an owner has a lock on a file in the current session.
+func (t *Table) Holds(i cfs.Ino, kind cfs.LockKind, owner uint64) bool {
+	s := t.cfg.Session().ID
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	o := t.owners[lockKey{i, kind, owner}]
+	return o != nil && len(o.locked) > 0 && o.session == s
+}
+
+// CoversWrite reports whether the session's exclusive locks cover the bytes [off, end) of a file.
+func (t *Table) CoversWrite(i cfs.Ino, off, end uint64) bool {
+	s := t.cfg.Session().ID
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var held []cfs.Lock
+	for _, kind := range [...]cfs.LockKind{cfs.LockPosix, cfs.LockFlock} {
+		if f := t.leases.files[fileKey{i, kind}]; f != nil {
+			held = slices.AppendSeq(held, f.locks(s))
+		}
+	}
+	slices.SortFunc(held, byStart)
+	for _, l := range held {
+		if l.Type == cfs.LockWrite && l.Start <= off {
+			off = max(off, min(l.End, end)+1)
+		}
+	}
+	return off >= end
 }
 
 // HeldIn returns the inodes that have locks of a session.
@@ -155,13 +205,15 @@ type Saved struct {
 	Owner   uint64
 	Session cfs.SessionID
 	Ranges  []cfs.Lock
+	User    cfs.User `json:",omitzero"`
+	Lost    bool     `json:",omitzero"`
 }
 
 // Save returns the locks of a table that is no longer in use.
 func (t *Table) Save() (all []Saved) {
 	for _, o := range t.owners {
-		if len(o.locked) > 0 {
-			all = append(all, Saved{o.ino, o.kind, o.owner, o.session, o.locked})
+		if len(o.locked) > 0 || o.lost {
+			all = append(all, Saved{o.ino, o.kind, o.owner, o.session, o.locked, o.user, o.lost})
 		}
 	}
 	return all

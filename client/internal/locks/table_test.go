@@ -55,6 +55,30 @@ func TestCanceledRequestIsUndone(t *testing.T) {
 	})
 }
 
+// The reply may be the saved one of a request from before the break, or that of a later grant.
+func TestRequestInFlightDuringABreakIsSettled(t *testing.T) {
+	for name, c := range map[string]struct {
+		saved []Saved
+		want  cfs.Kind
+		calls int
+	}{
+		"the first lock is requested again": {nil, cfs.KindOK, 4},
+		"an earlier lock is reported lost":  {readLock, cfs.NoSession, 3},
+	} {
+		testkit.Bubble(t, func(t *testing.T) {
+			r := &recorder{sess: &session.Session{ID: 1}}
+			table := r.table(t, c.saved)
+			time.AfterFunc(time.Millisecond, func() { table.Break(table.FindBroken(map[uint64]bool{cfs.OwnerClaimID(7, cfs.LockPosix, 0): true})) })
+			err := table.Set(t.Context(), 7, cfs.Lock{Kind: cfs.LockPosix, Type: cfs.LockWrite, Start: 20, End: 29}, false)
+			time.Sleep(time.Minute)
+			want := []string{"flush", "W20-29", fmt.Sprint("U0-", uint64(cfs.MaxLockEnd)), "W20-29"}[:c.calls]
+			if cfs.KindOf(err) != c.want || !reflect.DeepEqual(r.calls, want) || table.Holds(7, cfs.LockPosix, 0) != (err == nil) || table.InUse() {
+				t.Errorf("%s: got %v after %v, and holds %+v", name, err, r.calls, table.Save())
+			}
+		})
+	}
+}
+
 func TestLostLocksAreReportedOnce(t *testing.T) {
 	testkit.Bubble(t, func(t *testing.T) {
 		r := &recorder{sess: &session.Session{ID: 2}}

@@ -22,6 +22,10 @@ type absence struct {
 	admitted bool
 	replayed bool   // the client has nothing left, and asks for the end
 	heard    uint64 // the leader's log index when the client was last in contact
+	fenced   uint64 // the index of the last wirepb.Breaks that the client has handled
+	givenUp  bool   // the client cannot handle them, and asks for the end of the session
+	// fencedBelow is the next sequence number at the time of the last fence, or 0.
+	fencedBelow uint64
 }
 
 // Absence returns the absence that the session has yet to replay, or 0.
@@ -31,7 +35,7 @@ func (s *Session) Absence() uint64 { return s.absence.id.Load() }
 func (a *absence) request() *wirepb.Replay {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	r := &wirepb.Replay{Absence: a.id.Load(), Heard: a.heard, Done: a.admitted}
+	r := &wirepb.Replay{Absence: a.id.Load(), Heard: a.heard, Done: a.admitted, Fences: !a.givenUp, Fenced: a.fenced}
 	if r.Absence == 0 || a.admitted && !a.replayed {
 		return nil
 	}
@@ -49,7 +53,7 @@ func (a *absence) update(asked *wirepb.Replay, reply *wirepb.HeartbeatReply) (be
 	if old != reply.Absence {
 		a.admitted, a.replayed = false, false
 	} else if asked != nil {
-		a.admitted = true
+		a.admitted = reply.Breaks == nil
 	}
 	if reply.Absence == 0 || a.admitted {
 		a.heard = max(a.heard, reply.Index)
@@ -78,6 +82,9 @@ func (a *absence) current() (id uint64, admitted bool) {
 // lease from before it.
 func (m *Manager) Replayed(s *Session, absence uint64) {
 	a := &s.absence
+	// The cluster checks nothing after the absence. A fenced command that is delayed in the network,
+	// or between its retries, must be below the low-water mark by then.
+	m.awaitLowWater(s, a.settledBelow())
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.id.Load() == absence {
@@ -95,8 +102,62 @@ func (m *Manager) noteAbsence(s *Session, asked *wirepb.Replay, reply *wirepb.He
 		m.Leases.HeartbeatNow()
 	} else if was != 0 && reply.Absence == 0 {
 		m.hooks.Present()
+	} else if reply.Breaks != nil {
+		m.fence(s, reply.Breaks)
 	}
 	return reply.Absence == 0
+}
+
+// fence handles the breaks that keep a session from being admitted, and asks again.
+func (m *Manager) fence(s *Session, b *wirepb.Breaks) {
+	handled, next := m.hooks.Fence(b), s.seqs.peek()
+	a := &s.absence
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if handled {
+		a.fenced, a.fencedBelow = b.Index, next
+	} else {
+		a.givenUp = true
+	}
+	m.Leases.HeartbeatNow()
+}
+
+// settledBelow returns the low-water mark that the end of the absence needs.
+func (a *absence) settledBelow() uint64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.fencedBelow
+}
+
+// AwaitAdmission waits until a session has been admitted, and so has been fenced if necessary, or
+// has ended.
+func (m *Manager) AwaitAdmission(ctx context.Context, s *Session) error {
+	return m.awaitAbsence(ctx, s, func() bool {
+		_, admitted := s.absence.current()
+		return admitted
+	})
+}
+
+// AwaitPresence waits until a session is not absent, or has ended.
+func (m *Manager) AwaitPresence(ctx context.Context, s *Session) error {
+	return m.awaitAbsence(ctx, s, func() bool { return s.Absence() == 0 })
+}
+
+func (m *Manager) awaitAbsence(ctx context.Context, s *Session, done func() bool) error {
+	const op = "wait for the replay"
+	for {
+		changed := s.absence.changed.Next()
+		if done() || m.Current() != s {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctxsync.Error(ctx, op)
+		case <-m.ctx.Done():
+			return ctxsync.Error(m.ctx, op)
+		}
+	}
 }
 
 // AwaitHeartbeat waits, after a long silence, until the client knows whether its session is absent.
@@ -119,9 +180,9 @@ func (m *Manager) AwaitHeartbeat(ctx context.Context) {
 	}
 }
 
-// awaitAdmission waits until a command that was refused as cfs.Absent is worth sending again, and
+// awaitResend waits until a command that was refused as cfs.Absent is worth sending again, and
 // makes it name the current absence.
-func (m *Manager) awaitAdmission(ctx context.Context, k *Command) error {
+func (m *Manager) awaitResend(ctx context.Context, k *Command) error {
 	a := &k.In.absence
 	a.refused(k.Absence)
 	for waited := false; ; waited = true {

@@ -24,14 +24,35 @@ const (
 // Command is a command that has a sequence number and one of the Manager's slots.
 type Command struct {
 	cfs.Command
-	In    *Session
+	In *Session
+	// Guard, if set, can withdraw the command whenever it is certain to have had no effect yet: before
+	// it is first sent, and after an absence. It must not wait.
+	Guard Guard
 	call  *wire.LeaderCall // set by Start
 	reply wirepb.Reply
 }
 
+// Guard keeps a fenced command from being sent.
+type Guard interface {
+	// Check returns the error with which the command fails, or nil.
+	Check() error
+}
+
+func (k *Command) check() error {
+	if k.Guard == nil {
+		return nil
+	}
+	return k.Guard.Check()
+}
+
 // Submit is Begin and Finish. If the reply is cfs.NoSession, the caller must call Replace.
 func (m *Manager) Submit(ctx context.Context, s *Session, cred cfs.Cred, ops []cfs.Op) (*cfs.Reply, error) {
-	var k Command
+	return m.SubmitGuarded(ctx, s, cred, ops, nil)
+}
+
+// SubmitGuarded is Submit with a Command.Guard.
+func (m *Manager) SubmitGuarded(ctx context.Context, s *Session, cred cfs.Cred, ops []cfs.Op, g Guard) (*cfs.Reply, error) {
+	k := Command{Guard: g}
 	if err := m.Begin(ctx, &k, s, cred, ops); err != nil {
 		return nil, err
 	}
@@ -51,8 +72,11 @@ func (m *Manager) update(s *Session, timeout time.Duration) error {
 }
 
 // Fence returns when a canceled command can no longer take effect, or the Conn has ended.
-func (m *Manager) Fence(k *Command) {
-	for s := k.In; s.ackedLowWater.Load() <= k.Seq && m.ctx.Err() == nil && m.Current() == s; {
+func (m *Manager) Fence(k *Command) { m.awaitLowWater(k.In, k.Seq+1) }
+
+// awaitLowWater returns when the cluster refuses the sequence numbers below mark.
+func (m *Manager) awaitLowWater(s *Session, mark uint64) {
+	for s.ackedLowWater.Load() < mark && m.ctx.Err() == nil && m.Current() == s {
 		ctxtime.Sleep(m.ctx, RetryEvery)
 		if err := m.update(s, stallTimeout); err != nil {
 			m.log.Debug("failed to fence a canceled command; retrying", "err", err)
@@ -94,6 +118,13 @@ func (m *Manager) Begin(ctx context.Context, k *Command, s *Session, cred cfs.Cr
 			k.Absence = id
 		}
 	}
+	// A fence precedes the admission. If it comes after this check, the command does not name the
+	// absence, so it is refused and checked again.
+	if err := k.check(); err != nil {
+		s.seqs.settle(seq)
+		<-m.commands
+		return err
+	}
 	s.lastSentNS.Store(time.Now().UnixNano())
 	invariants.Check(k.LowWater <= seq && seq-k.LowWater < MaxOutstanding, "sequence %d, low-water mark %d", seq, k.LowWater)
 	return nil
@@ -124,7 +155,10 @@ func (m *Manager) Finish(ctx context.Context, k *Command) (reply *cfs.Reply, uns
 func (m *Manager) awaitRetry(ctx context.Context, k *Command, reply *cfs.Reply, err *error) bool {
 	switch {
 	case *err == nil && reply.Kind == cfs.Absent:
-		*err = m.awaitAdmission(ctx, k)
+		*err = m.awaitResend(ctx, k)
+		if *err == nil && m.Current() == k.In {
+			*err = k.check()
+		}
 		return *err == nil
 	case cfs.KindOf(*err) == cfs.NoSpace && ctx.Err() == nil && slices.ContainsFunc(k.Ops, cfs.Op.IsWriteBack):
 		m.logOutage("waiting for disk space for the Raft log", *err)

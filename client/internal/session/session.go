@@ -94,6 +94,9 @@ type Hooks struct {
 	Present  func()
 	// Claims returns the cfs.Op.ClaimIDs of the session's uncommitted operations.
 	Claims func() []uint64
+	// Fence drops the changes that relied on broken locks and claims, and must not wait for the
+	// cluster. If it returns false, the whole session ends instead.
+	Fence func(*wirepb.Breaks) bool
 	// FreeSpace starts to release reserved space for a blocked writer, and waits if wait is set.
 	FreeSpace func(ctx context.Context, wait bool) error
 }

@@ -7,9 +7,9 @@
 // A daemon that crashes can encode nothing, so a recoverable mount keeps a [Log] up to date in a
 // file in memory. It has the handles, and the client's uncommitted changes and locks. The successor
 // calls [ReadLog] and [Snapshot.Recover], which reclaims the locks and turns the changes into
-// [Losses]. A handle that has lost writes or locks has no client file, and fails with EIO.
+// the ledger. A handle that has lost writes or locks has no client file, and fails with EIO.
 //
 // Both ways result in a [Mount], from which package fuse restores its handles.
 //
-// Log.mu is a leaf: the client calls the log with its own mutexes held. Losses.mu comes before it.
+// Log.mu is a leaf: the client calls the log with its own mutexes held. So does the ledger.
 package handover

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/loss"
 )
 
 // lockOwner identifies the locks of one owner on one inode.
@@ -106,12 +107,13 @@ func (s *Snapshot) locks() map[lockOwner][]cfs.Lock {
 
 // reclaimLocks moves the locks of the open handles from the old session to c. It returns the owners
 // that have lost one.
-func (s *Snapshot) reclaimLocks(ctx context.Context, c *client.Client, owners map[uint64][]lockOwner) (map[lockOwner]bool, error) {
+func (s *Snapshot) reclaimLocks(ctx context.Context, c *client.Client, owners map[uint64][]lockOwner, openers map[uint64]loss.Writer) (map[lockOwner]bool, error) {
 	lost, locks := map[lockOwner]bool{}, s.locks()
 	var mu sync.Mutex
 	var g errgroup.Group
 	g.SetLimit(maxRequests)
-	for _, ofHandle := range owners {
+	for fh, ofHandle := range owners {
+		ctx := loss.Process{Of: openers[fh]}.Context(ctx)
 		for _, o := range ofHandle {
 			held := locks[o]
 			delete(locks, o) // It may have locked through several handles.

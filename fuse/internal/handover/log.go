@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
+	"github.com/claudefs/claudefs/internal/loss"
 )
 
 const (
@@ -34,10 +35,12 @@ const (
 	// Extra: the Unix time in nanoseconds at which the session was last known to be alive.
 	kindHeader recordKind = iota + 1
 	// Marked: it has used locks, or is lost. Mode: kernel.IOMode. Arg: open flags. ID: its number.
+	// Extra: the loss.Writer that has opened it.
 	kindHandle
 	// Arg: the backing ID. ID: the local inode of the backing file.
 	kindPin
-	// An uncommitted change. Mode: client.Pending.
+	// An uncommitted change. Mode: client.Pending, or 0 if it only names a writer. Extra: the
+	// loss.Writer, or 0.
 	kindPending
 	// An owner that has locked through a handle. Mode: cfs.LockKind. ID: the handle. Extra: the owner.
 	kindHandleOwner
@@ -46,8 +49,8 @@ const (
 	// A lock. Mode: cfs.LockType. Arg: the slot of its kindLockOwner. ID and Extra: its first and
 	// last byte. Ino: the process ID.
 	kindLock
-	// A Loss. Mode: its Scope. Marked: Incomplete. Arg: Volume. ID: Ticks. Ino: its key.
-	// Extra: MtimeNS.
+	// A loss.Entry. Mode: its Scope. Marked: Incomplete. Arg: User. ID: Ticks. Ino: its ID.
+	// Extra: MtimeNS for an inode, and otherwise Serial.
 	kindLoss
 	// A job that has seen a loss. Arg: the slot of the kindLoss. ID: the job.
 	kindReported
@@ -59,7 +62,7 @@ const (
 	flagComplete = 1 << iota
 	// flagLocksMissing is set if a lock found no room.
 	flagLocksMissing
-	// flagUnknownPast is Losses.UnknownPast.
+	// flagUnknownPast is History.UnknownPast.
 	flagUnknownPast
 )
 
@@ -122,7 +125,8 @@ func (r record) put(b []byte) {
 type Slot uint32
 
 // Log lists what a successor must know: the kernel's handles and pins, the client's uncommitted
-// changes and locks, and earlier losses. It implements client.Recorder. A nil Log records nothing.
+// changes and locks, and earlier losses. It implements client.Recorder and loss.Journal. A nil Log
+// records nothing.
 //
 // The log is a shared mapping of a file in memory, so it outlives the process, and only its growth
 // takes a system call.
@@ -235,8 +239,8 @@ func (l *Log) set(slot, at Slot, value uint8) {
 }
 
 // AddHandle records an open file. A successor treats a handle without a slot as lost.
-func (l *Log) AddHandle(fh uint64, ino cfs.Ino, flags uint32, mode kernel.IOMode, state HandleFlags) Slot {
-	return l.add(record{Kind: kindHandle, Marked: state != 0, Mode: uint8(mode), Flags: uint8(state), Arg: flags, ID: fh, Ino: ino})
+func (l *Log) AddHandle(fh uint64, ino cfs.Ino, flags uint32, mode kernel.IOMode, state HandleFlags, by loss.Writer) Slot {
+	return l.add(record{Kind: kindHandle, Marked: state != 0, Mode: uint8(mode), Flags: uint8(state), Arg: flags, ID: fh, Ino: ino, Extra: packWriter(by)})
 }
 
 // AddPin records that f is an inode's backing file.
@@ -257,7 +261,12 @@ func (l *Log) SetPinFlags(pin Slot, set, clear PinFlags) {
 
 // AddPending implements client.Recorder.
 func (l *Log) AddPending(i cfs.Ino, p client.Pending) uint32 {
-	return uint32(l.add(record{Kind: kindPending, Mode: uint8(p), Ino: i}))
+	return l.AddPendingBy(i, p, loss.Writer{})
+}
+
+// AddPendingBy is AddPending with the writer of the change.
+func (l *Log) AddPendingBy(i cfs.Ino, p client.Pending, w loss.Writer) uint32 {
+	return uint32(l.add(record{Kind: kindPending, Mode: uint8(p), Ino: i, Extra: packWriter(w)}))
 }
 
 // SetPending implements client.Recorder.

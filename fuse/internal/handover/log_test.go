@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/internal/invariants"
+	"github.com/claudefs/claudefs/internal/loss"
 )
 
 func newLog(t testing.TB) (l *Log, read func() *Snapshot, path string) {
@@ -28,18 +29,15 @@ func newLog(t testing.TB) (l *Log, read func() *Snapshot, path string) {
 
 func FuzzLog(f *testing.F) {
 	l, read, path := newLog(f)
-	l.Remove(l.AddHandle(1, 2, 0, kernel.IOCached, 0))
-	l.AddHandleOwner(l.AddHandle(5, 3, 4, kernel.IOShared, 0), 5, cfs.LockFlock, 8)
+	l.Remove(l.AddHandle(1, 2, 0, kernel.IOCached, 0, loss.Writer{}))
+	l.AddHandleOwner(l.AddHandle(5, 3, 4, kernel.IOShared, 0, loss.Writer{}), 5, cfs.LockFlock, 8)
 	want := record{Kind: kindHandle, Marked: true, Mode: uint8(kernel.IOShared), Arg: 4, ID: 5, Ino: 3}
 	if got := read(); got.Session != 7 || got.aliveNS != 9 || got.Committed || len(got.base.Locks) > 0 || got.records[0] != want {
 		f.Fatalf("got session %d and %+v", got.Session, got.records[0])
 	}
 	l.SetLocks(3, cfs.LockFlock, 8, []cfs.Lock{{Type: cfs.LockWrite}})
 	l.AddPending(3, client.PendingChange)
-	losses := NewLosses()
-	losses.SetLog(l)
-	losses.Put(MountKey(), Loss{})
-	losses.MarkSeen(MountKey(), 1)
+	l.AddSeen(l.AddLoss(&loss.Entry{Key: loss.Key{Scope: loss.ScopeMount}}), 1)
 	raw, err := os.ReadFile(path)
 	check(f, err)
 	f.Add(raw[:l.end])
@@ -48,7 +46,8 @@ func FuzzLog(f *testing.F) {
 		if err != nil {
 			return
 		}
-		n := len(got.locks()) + len(got.handleOwners()) + len(got.Losses().Keys(ScopeInode)) + len(got.pending())
+		loss.NewLedger().Load(got.Losses())
+		n := len(got.locks()) + len(got.handleOwners()) + len(got.Losses()) + len(got.pending())
 		if len(got.records)*slotBytes >= len(b) || n > len(got.records) {
 			t.Errorf("%d records and %d items in %d bytes", len(got.records), n, len(b))
 		}
@@ -73,7 +72,7 @@ func TestRecordingDoesNotAllocateOrGrow(t *testing.T) {
 	}
 	l, _, _ := newLog(t)
 	cycle := func() {
-		handle, id := l.AddHandle(1, 2, 0, kernel.IOCached, 0), l.AddPending(2, client.PendingChange)
+		handle, id := l.AddHandle(1, 2, 0, kernel.IOCached, 0, loss.Writer{}), l.AddPending(2, client.PendingChange)
 		l.SetPending(id, client.PendingChange|client.PendingData)
 		l.SetPending(id, 0)
 		l.Remove(handle)
@@ -88,7 +87,7 @@ func TestRecordingDoesNotAllocateOrGrow(t *testing.T) {
 func TestFullLogRefusesRecords(t *testing.T) {
 	l, read, _ := newLog(t)
 	l.limit = l.size + 2*slotBytes
-	handle, id := l.AddHandle(1, 2, 0, kernel.IOCached, 0), l.AddPending(2, client.PendingChange)
+	handle, id := l.AddHandle(1, 2, 0, kernel.IOCached, 0, loss.Writer{}), l.AddPending(2, client.PendingChange)
 	if handle == 0 || id == 0 || l.AddPending(3, client.PendingChange) != 0 || l.AddHandleOwner(handle, 1, cfs.LockPosix, 1) != 0 {
 		t.Fatal("the log does not hold exactly two records")
 	}
@@ -118,25 +117,47 @@ func TestLocksAreReplacedAndExclusiveOnesComeFirst(t *testing.T) {
 }
 
 func TestLossesSurviveSuccessors(t *testing.T) {
-	losses, want := NewLosses(), Loss{Ticks: 5, Incomplete: true, MtimeNS: -7}
-	losses.UnknownPast = true
-	losses.Put(InodeKey(3), want)
-	losses.MarkSeen(InodeKey(3), 100)
-	for i := range Job(2) {
+	const file, emptied, elsewhere = 3, 4, 9
+	writer := loss.Writer{User: cfs.UserOf(1001), Group: 7}
+	ledger := loss.NewLedger()
+	ledger.Record(loss.Incident{Inodes: []cfs.Ino{file, emptied}, Data: true, Closed: true, Writers: []loss.Writer{writer}})
+	ledger.SetIncomplete(file, -7, true)
+	for job := loss.Job(100); job < 103; job++ {
 		l, read, _ := newLog(t)
-		losses.SetLog(l)
-		losses.MarkSeen(InodeKey(3), 101+i)
-		losses.Put(NamesKey(3), Loss{})
-		losses.MarkSeen(NamesKey(3), 103)
-		losses.Remove(NamesKey(3))
-		losses = read().Losses()
+		ledger.SetJournal(l)
+		if ledger.Check(loss.Process{Of: writer, ID: job}, loss.Publish, file) == nil {
+			t.Errorf("job %d got no error", job)
+		}
+		ledger.Forget(emptied)
+		ledger = loss.NewLedger()
+		ledger.Load(read().Losses())
 	}
-	if got, _ := losses.Get(InodeKey(3)); got != want || !losses.UnknownPast || len(losses.Keys(ScopeNames)) > 0 {
-		t.Errorf("got %+v, unknown past: %v", got, losses.UnknownPast)
+	if mtime, incomplete := ledger.Incomplete(file); mtime != -7 || !incomplete || ledger.Has(emptied) {
+		t.Errorf("got mtime %d, incomplete %t, and the emptied file: %t", mtime, incomplete, ledger.Has(emptied))
 	}
-	for job := Job(100); job <= 103; job++ {
-		if got := losses.IsNew(InodeKey(3), job); got != (job == 103) {
-			t.Errorf("the loss is new to job %d: %v", job, got)
+	for job := loss.Job(100); job <= 103; job++ {
+		p := loss.Process{Of: writer, ID: job}
+		marker, sync := ledger.Check(p, loss.NewName, elsewhere), ledger.Check(p, loss.Publish, file)
+		if isNew := job == 103; (marker != nil) != isNew || (sync != nil) != isNew {
+			t.Errorf("job %d: the marker got %v, and fsync %v", job, marker, sync)
+		}
+	}
+}
+
+// Release 0.4.0 has neither users nor serial numbers, and lists the informed jobs under directory
+// 0.
+func TestLossesOfRelease040AreRead(t *testing.T) {
+	const dir, informed, uninformed = 3, 100, 101
+	l, read, _ := newLog(t)
+	l.add(record{Kind: kindLoss, Mode: 1, ID: 5, Ino: dir})
+	all := l.add(record{Kind: kindLoss, Mode: 1, ID: 5})
+	l.add(record{Kind: kindReported, Arg: uint32(all), ID: informed})
+	ledger := loss.NewLedger()
+	ledger.Load(read().Losses())
+	for job, refused := range map[loss.Job]bool{informed: false, uninformed: true} {
+		err := ledger.Check(loss.Process{Of: loss.Writer{User: cfs.UserOf(1001), Group: 7}, ID: job}, loss.NewName, dir)
+		if (err != nil) != refused {
+			t.Errorf("job %d got %v", job, err)
 		}
 	}
 }

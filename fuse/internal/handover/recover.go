@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/filecache"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
+	"github.com/claudefs/claudefs/internal/loss"
 )
 
 const (
@@ -35,10 +36,7 @@ func Predates(fh, last uint64) bool { return fh>>generationShift < last>>generat
 // Recovery is the result of Snapshot.Recover.
 type Recovery struct {
 	*Mount
-	// Losses has the losses of this and all earlier recoveries.
-	Losses *Losses
-	// LockLost has the handles with HandleLockLost.
-	LockLost map[uint64]bool
+	History
 	// LostHandles is the number of handles that fail.
 	LostHandles int
 	// LostInodes and LostLocks are the inodes that have lost changes and locks with this daemon.
@@ -55,28 +53,15 @@ type Successor struct {
 	Client *client.Client
 	// Cache may be nil.
 	Cache *filecache.Cache
-	// Ticks is the current time; see Loss.
-	Ticks uint64
 	// EndSession is called once the locks have left the old session, and must end it.
 	EndSession func()
 }
 
-// LockLost returns the handles with HandleLockLost.
-func (s *Snapshot) LockLost() map[uint64]bool {
-	handles := map[uint64]bool{}
-	for _, r := range s.all(kindHandle) {
-		if HandleFlags(r.Flags)&HandleLockLost != 0 {
-			handles[r.ID] = true
-		}
-	}
-	return handles
-}
-
 // Recover resumes the logged locks, finds out what was lost, and opens the logged files.
 func (s *Snapshot) Recover(ctx context.Context, next Successor) (*Recovery, error) {
-	r := &Recovery{Losses: s.Losses(), LockLost: s.LockLost(), Unknown: !s.isComplete() && !s.Committed}
+	r := &Recovery{History: s.History(), Unknown: !s.isComplete() && !s.Committed}
 	owners := s.handleOwners()
-	lostOwners, err := s.reclaimLocks(ctx, next.Client, owners)
+	lostOwners, err := s.reclaimLocks(ctx, next.Client, owners, r.Openers)
 	if err != nil {
 		return nil, err
 	}
@@ -89,14 +74,15 @@ func (s *Snapshot) Recover(ctx context.Context, next Successor) (*Recovery, erro
 	r.LostLocks = slices.Compact(r.LostLocks)
 	next.EndSession()
 	pending := s.pending()
-	if err := r.addLosses(ctx, next, pending); err != nil {
+	if err := r.addLosses(ctx, s, next.Client, pending); err != nil {
 		return nil, err
 	}
 	pinned := r.findPins(s, next.Cache)
 	var g errgroup.Group
 	g.SetLimit(maxRequests)
 	for i, rec := range r.listHandles(s, owners, pinned) {
-		if !s.isLost(rec, pending[rec.Ino]) && !r.LockLost[rec.ID] && !r.isIncomplete(rec.Ino) {
+		_, incomplete := next.Client.Losses().Incomplete(rec.Ino)
+		if !s.isLost(rec, pending[rec.Ino]) && !r.LockLost[rec.ID] && !incomplete {
 			g.Go(func() error {
 				r.Handles[i].File = s.reopen(ctx, next.Client, rec)
 				return ctx.Err()
@@ -118,7 +104,9 @@ func (r record) writes() bool { return r.Arg&unix.O_ACCMODE != unix.O_RDONLY }
 func (s *Snapshot) pending() map[cfs.Ino]client.Pending {
 	pending, pins := map[cfs.Ino]client.Pending{}, map[cfs.Ino]PinFlags{}
 	for _, r := range s.all(kindPending) {
-		pending[r.Ino] |= client.Pending(r.Mode)
+		if r.Mode != 0 {
+			pending[r.Ino] |= client.Pending(r.Mode)
+		}
 	}
 	for _, r := range s.all(kindPin) {
 		if pins[r.Ino] = PinFlags(r.Flags); pins[r.Ino]&PinMappable != 0 {
@@ -135,58 +123,67 @@ func (s *Snapshot) pending() map[cfs.Ino]client.Pending {
 	return pending
 }
 
-// addLosses turns the pending changes into losses, and drops the losses of deleted inodes.
-func (r *Recovery) addLosses(ctx context.Context, next Successor, pending map[cfs.Ino]client.Pending) error {
-	inodes := maps.Clone(pending)
-	for _, key := range r.Losses.Keys(ScopeInode) {
-		inodes[cfs.Ino(key.ID)] |= 0
+// writers returns the known writers of each inode.
+func (s *Snapshot) writers() map[cfs.Ino][]loss.Writer {
+	writers := map[cfs.Ino][]loss.Writer{}
+	for _, r := range s.all(kindPending) {
+		// The record of an inode's own changes names no writer, and stands for the others.
+		if (r.Extra != 0 || r.Mode == 0) && !slices.Contains(writers[r.Ino], r.writer()) {
+			writers[r.Ino] = append(writers[r.Ino], r.writer())
+		}
+	}
+	return writers
+}
+
+// addLosses fills the client's ledger with the earlier losses and the pending changes, and drops
+// the losses of deleted inodes.
+func (r *Recovery) addLosses(ctx context.Context, s *Snapshot, c *client.Client, pending map[cfs.Ino]client.Pending) error {
+	ledger, earlier, inodes, writers := c.Losses(), s.Losses(), maps.Clone(pending), s.writers()
+	ledger.Load(earlier)
+	for _, e := range earlier {
+		if e.Scope == loss.ScopeInode {
+			inodes[cfs.Ino(e.ID)] |= 0
+		}
 	}
 	var mu sync.Mutex
 	var g errgroup.Group
 	g.SetLimit(maxRequests)
 	for i, p := range inodes {
 		g.Go(func() error {
-			a, err := next.Client.GetAttr(ctx, i)
-			var markerDirs []cfs.Ino
-			if p&(client.PendingOrdered|client.PendingData) != 0 { // An open file may be closed unchecked.
-				if markerDirs = next.Client.MarkerDirs(ctx, i); a.IsDir() {
-					markerDirs = append(slices.DeleteFunc(markerDirs, func(d cfs.Ino) bool { return d == cfs.RootIno }), i)
-				}
-			}
-			mu.Lock()
-			defer mu.Unlock()
+			a, err := c.GetAttr(ctx, i)
 			if k := cfs.KindOf(err); k == cfs.Stale || k == cfs.NotFound {
-				r.Losses.Remove(InodeKey(i)) // Its directory reports a lost create.
+				ledger.Forget(i) // Its directory reports a lost create.
 			} else if p != 0 {
-				r.addLoss(i, &a, p, markerDirs, next.Ticks)
+				a.Ino = i
+				recordLoss(ctx, c, &a, p, writers[i])
+				mu.Lock()
+				defer mu.Unlock()
+				r.LostInodes = append(r.LostInodes, i)
 			}
 			return ctx.Err()
 		})
 	}
 	err := g.Wait()
-	if slices.Sort(r.LostInodes); len(r.LostInodes) > 0 || r.Unknown {
-		r.Losses.Put(MountKey(), Loss{Ticks: next.Ticks})
+	slices.Sort(r.LostInodes)
+	if r.Unknown {
+		ledger.Record(loss.Incident{})
 	}
 	return err
 }
 
-func (r *Recovery) addLoss(i cfs.Ino, a *cfs.Attr, p client.Pending, markerDirs []cfs.Ino, ticks uint64) {
-	loss, _ := r.Losses.Get(InodeKey(i))
-	if loss.Ticks = ticks; p&client.PendingUnsynced != 0 {
-		loss.Incomplete, loss.MtimeNS = true, a.MtimeNS
-	}
-	r.Losses.Put(InodeKey(i), loss)
-	if len(markerDirs) > 0 {
-		for _, dir := range append(markerDirs, 0) {
-			r.Losses.Put(NamesKey(dir), Loss{Ticks: ticks})
+// recordLoss enters the pending change of an inode into the client's ledger.
+func recordLoss(ctx context.Context, c *client.Client, a *cfs.Attr, p client.Pending, writers []loss.Writer) {
+	in := loss.Incident{Inodes: []cfs.Ino{a.Ino}, Data: !a.IsDir(), Closed: p&client.PendingOrdered != 0, Writers: writers}
+	if in.Closed || p&client.PendingData != 0 { // An open file may be closed unchecked.
+		in.Dirs = c.MarkerDirs(ctx, a.Ino)
+		if a.IsDir() {
+			in.Dirs = slices.Insert(slices.DeleteFunc(in.Dirs, func(d cfs.Ino) bool { return d == cfs.RootIno }), 0, a.Ino)
 		}
 	}
-	r.LostInodes = append(r.LostInodes, i)
-}
-
-func (r *Recovery) isIncomplete(i cfs.Ino) bool {
-	loss, _ := r.Losses.Get(InodeKey(i))
-	return loss.Incomplete
+	c.Losses().Record(in)
+	if p&client.PendingUnsynced != 0 {
+		c.Losses().SetIncomplete(a.Ino, a.MtimeNS, true)
+	}
 }
 
 // findPins starts r.Mount with the pins whose files are unchanged and still in the cache. It
@@ -247,6 +244,10 @@ func (s *Snapshot) reopen(ctx context.Context, c *client.Client, handle record) 
 			return nil
 		}
 	}
-	f, _ := c.Open(ctx, handle.Ino, int(handle.Arg)) // The file may have been deleted.
+	f, err := c.Open(ctx, handle.Ino, int(handle.Arg))
+	if err != nil { // The file may have been deleted.
+		return nil
+	}
+	f.OpenedBy(handle.writer())
 	return f
 }

@@ -90,6 +90,9 @@ func (h *Handle) BeginRelease() {
 	if h.noteClosing(true); h.pin != nil {
 		h.countPinHandle(-1)
 	}
+	if h.pin != nil && h.canStore() {
+		h.pin.keepOpen()
+	}
 }
 
 // EndRelease must follow the close of the handle's file.

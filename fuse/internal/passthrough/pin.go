@@ -301,6 +301,17 @@ func (p *pin) openWriter(ctx context.Context) (err error) {
 	return err
 }
 
+// keepOpen keeps the file open in the client from the close of a handle until the last stores of
+// its mappings are pushed. The client would otherwise forget who has made them, and that they are
+// fenced.
+func (p *pin) keepOpen() {
+	p.order.Lock()
+	defer p.order.Unlock()
+	if !p.ended {
+		_ = p.openWriter(p.deferred(p.m.ctx, 0)) // The push tries again, and reports the error.
+	}
+}
+
 func (p *pin) closeWriter(ctx context.Context) (err error) {
 	if p.writer != nil {
 		err, p.writer = p.writer.Close(ctx), nil
@@ -311,7 +322,7 @@ func (p *pin) closeWriter(ctx context.Context) (err error) {
 // deferred returns the context for data that a program has already written, which a read-only site
 // accepts too. An mtime of 0 means the current time.
 func (p *pin) deferred(ctx context.Context, mtimeNS int64) context.Context {
-	return context.WithValue(ctx, client.OriginKey{}, &client.Origin{Opened: p.localSince, Deferred: true, MtimeNS: mtimeNS})
+	return context.WithValue(ctx, client.OriginKey{}, &client.Origin{Opened: p.localSince, Deferred: true, MtimeNS: mtimeNS, Mapped: p.watched.Load()})
 }
 
 // pushRun writes run to the cluster with an mtime, or with the current time if that is 0.
