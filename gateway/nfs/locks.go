@@ -18,12 +18,13 @@ const maxDatagramCalls = 256
 // addLockManager creates the servers of NLM and NSM.
 func (s *Server) addLockManager(context.Context) (err error) {
 	s.nlm, err = nlm.New(nlm.Config{
-		Exports: s.exports, Session: s.cfg.Client.Session, RPC: s.rpc,
+		Exports: s.exports, Session: s.cfg.Client.Session, Holds: s.cfg.Client.HoldsLock, RPC: s.rpc,
 		Observer: s.observer, StateDir: s.cfg.StateDir, Logger: s.cfg.Logger,
 	})
 	if err != nil {
 		return err
 	}
+	s.cfg.Client.WatchLocks(s.nlm.OwnerLost)
 	s.onStop(s.nlm.Close)
 	s.rpc.Register(nlm.Program, nlm.Version, s.nlm)
 	s.rpc.Register(nlm.StatusProgram, nlm.StatusVersion, s.nlm.Status())

@@ -93,6 +93,7 @@ func New(cfg Config) (*Server, error) {
 	s.table = state.New(state.Config{
 		Now: cfg.Now, ClusterSession: cfg.Client.Session, Lease: cfg.LeaseTime, Records: records, Grace: graceLeases * s.lease,
 	})
+	cfg.Client.WatchLocks(s.table.RevokeOwner)
 	s.observed = cfg.Observer.Protocol("nfs4", Operations())
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.repeat(nil, s.expire)

@@ -4,9 +4,11 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
@@ -48,6 +50,19 @@ type holding struct {
 type lockTable struct {
 	mu       sync.Mutex
 	holdings map[holdingKey]*holding
+	// lost is set from the loss of an owner's locks until the clients are notified.
+	lost atomic.Bool
+}
+
+// OwnerLost makes the clients reclaim their locks, because another client of the cluster has taken
+// those of one owner. Only that owner's reclaim fails, which is the one way in which NLM can report
+// it.
+func (s *Server) OwnerLost(ino cfs.Ino, owner uint64) {
+	t := &s.locks
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.holdings, func(k holdingKey, _ *holding) bool { return k.ino == ino && k.owner() == owner })
+	t.lost.Store(true)
 }
 
 // held returns the ranges that a request's process holds in the current session, and whether the
@@ -185,8 +200,10 @@ func inOneSession(current func() cfs.SessionID, request func() error) (cfs.Sessi
 
 func (s *Server) reclaim(ctx context.Context, r *request, held []cfs.Lock) error {
 	l := r.lock
-	if slices.ContainsFunc(held, func(h cfs.Lock) bool { return h.Type == l.Type && h.Start <= l.Start && l.End <= h.End }) {
-		return nil // The client was notified twice.
+	covers := func(h cfs.Lock) bool { return h.Type == l.Type && h.Start <= l.Start && l.End <= h.End }
+	// A request may have recorded its lock just after OwnerLost, so the table alone is not enough.
+	if slices.ContainsFunc(held, covers) && s.cfg.Holds(r.ino, l.Kind, l.Owner) {
+		return nil // The client was notified twice, or because of another owner.
 	}
 	session, err := inOneSession(r.file.FS.Session, func() error { return r.file.FS.ReclaimLock(ctx, r.cred, r.ino, l) })
 	if err != nil {

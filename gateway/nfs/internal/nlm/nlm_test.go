@@ -114,7 +114,7 @@ func (f *fixture) receive(ctx context.Context, c *rpc.Call) error {
 func (f *fixture) start() {
 	f.cluster = env.Connect(f.t, client.Config{Name: f.name, Logger: quiet})
 	exports := value(export.Open(f.t.Context(), f.cluster, make([]byte, 16), []export.Config{{Path: "/", Squash: vfs.SquashNone, Secure: f.secure}}, quiet))
-	f.cfg.Session = f.cluster.Session
+	f.cfg.Session, f.cfg.Holds = f.cluster.Session, f.cluster.HoldsLock
 	transport := rpc.NewServer(rpc.Config{Dial: env.Dial})
 	f.cfg.Exports, f.cfg.RPC, f.cfg.Observer = exports, transport, observe.New(nil, quiet)
 	s := value(New(f.cfg))
@@ -389,6 +389,19 @@ func testLostSessionIsAnnounced(t *testing.T) {
 	want(t, f.Lock(ctx, reclaimed(l)), nc.LockDenied)
 	want(t, f.Unlock(ctx, l), nil)
 	want(t, f.Lock(ctx, l), nil)
+}
+
+func TestOnlyTheOwnerOfABrokenLockFailsToReclaim(t *testing.T) {
+	f, ctx := newFixture(t), t.Context()
+	broken, kept := f.lockOf(1, 0, 1), f.lockOf(2, 5, 1)
+	want(t, f.Lock(ctx, broken), nil)
+	want(t, f.Lock(ctx, kept), nil)
+	owner := value(f.cluster.GetLock(ctx, f.ino, cfs.Lock{Kind: cfs.LockPosix, Type: cfs.LockWrite})).Owner
+	want(t, f.cluster.ReleaseOwner(ctx, f.ino, cfs.LockPosix, owner), nil)
+	f.server.OwnerLost(f.ino, owner)
+	f.awaitNotification()
+	want(t, f.Lock(ctx, reclaimed(broken)), nc.LockDenied)
+	want(t, f.Lock(ctx, reclaimed(kept)), nil)
 }
 
 func TestLockIsRepeatedIfTheSessionEndsMeanwhile(t *testing.T) {

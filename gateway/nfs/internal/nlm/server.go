@@ -80,9 +80,11 @@ const (
 
 // Config configures a Server.
 type Config struct {
-	Exports  *export.Registry
-	Session  func() cfs.SessionID // returns the current session with the cluster
-	RPC      *rpc.Server          // makes the calls to clients
+	Exports *export.Registry
+	Session func() cfs.SessionID // returns the current session with the cluster
+	// Holds reports whether an owner still has a lock on a file in that session.
+	Holds    func(cfs.Ino, cfs.LockKind, uint64) bool
+	RPC      *rpc.Server // makes the calls to clients
 	Observer *observe.Observer
 	// StateDir holds the clients to notify after a restart. If it is empty, none is notified.
 	StateDir string

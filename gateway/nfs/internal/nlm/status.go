@@ -60,7 +60,7 @@ func sameHost(a, b string) bool {
 	return strings.HasPrefix(a, b) || strings.HasPrefix(b, a)
 }
 
-// Start notifies the recorded clients, and does so again whenever the session is lost. The clients
+// Start notifies the recorded clients, and does so again whenever locks are lost. The clients
 // must be able to reach the server by then.
 func (s *Server) Start() {
 	session, stop := s.cfg.Session(), s.notifyAll()
@@ -68,7 +68,8 @@ func (s *Server) Start() {
 		defer func() { stop() }()
 		for swept := time.Now(); ctxtime.Sleep(s.ctx, sessionCheck) == nil; {
 			var err error
-			if now := s.cfg.Session(); now != session {
+			now, ownerLost := s.cfg.Session(), s.locks.lost.Swap(false)
+			if now != session || ownerLost {
 				stop()
 				err = s.monitor.advance()
 				session, stop = now, s.notifyAll()

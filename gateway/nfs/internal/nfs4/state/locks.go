@@ -164,6 +164,17 @@ func (t *Table) checkClusterSession() {
 	}
 }
 
+// RevokeOwner revokes the locks of an owner on a file, which another client of the cluster has
+// taken.
+func (t *Table) RevokeOwner(ino cfs.Ino, owner uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if l := t.locks[lockKey{ino, owner}]; l != nil {
+		l.session = 0 // EndLock may be about to record a range that is lost already.
+		t.revoke(l)
+	}
+}
+
 func (t *Table) revoke(l *Lock) {
 	if !l.dead && len(l.ranges) > 0 {
 		l.revoked = true

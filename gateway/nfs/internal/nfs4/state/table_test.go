@@ -99,6 +99,23 @@ func TestLostClusterSessionRevokesLocks(t *testing.T) {
 	}
 }
 
+func TestBrokenLockRevokesOnlyItsOwner(t *testing.T) {
+	f := newFixture(t)
+	l, _ := f.beginLock()
+	id, _ := f.EndLock(l, cfs.Lock{Type: cfs.LockWrite}, nil)
+	f.RevokeOwner(ino, l.Owner+1)
+	f.want(status(f.CheckIO(f.client, ino, id, proto.ShareWrite)), nfsstat.OK)
+	f.RevokeOwner(ino, l.Owner)
+	f.want(status(f.CheckIO(f.client, ino, id, proto.ShareWrite)), nfsstat.ErrAdminRevoked)
+	f.want(f.Free(f.client, id), nfsstat.OK)
+	f.Released(f.TakeDeadLocks()[0], true)
+
+	// A lock that is broken just after its grant is not handed out.
+	l, _ = f.beginLock()
+	f.RevokeOwner(ino, l.Owner)
+	f.want(status(f.EndLock(l, cfs.Lock{Type: cfs.LockWrite}, nil)), nfsstat.ErrDelay)
+}
+
 func TestLockInFlightAtExpiryIsReleasedBeforeReuse(t *testing.T) {
 	f := newFixture(t)
 	l, _ := f.beginLock()
