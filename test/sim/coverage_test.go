@@ -30,6 +30,7 @@ const (
 	lostToConflict = "a mount lost a change to a conflict during an outage"
 	lostDependent  = "a mount dropped a change of names that followed lost data"
 	fencedMount    = "a mount was fenced during an outage"
+	fencedUser     = "a user was fenced during an outage, and the mount kept its session"
 )
 
 // rarePaths are log messages that a long search must reach. If it misses one, its faults or
@@ -70,6 +71,7 @@ var rarePaths = []string{
 	lostToConflict,
 	lostDependent,
 	fencedMount,
+	fencedUser,
 
 	"usable during a sync",
 }

@@ -22,6 +22,7 @@ type lossRecord struct {
 
 	mu         sync.Mutex
 	superseded []string // the paths of the changes that it has lost without losing its session
+	fenced     []string // the users whose changes it has dropped without losing its session
 	excused    []string // the steps that have failed with EIO after an absence
 }
 
@@ -45,16 +46,27 @@ func (w lossWatcher) Handle(_ context.Context, r slog.Record) error {
 	var path string
 	var cause error
 	for _, a := range slices.AppendSeq(slices.Clone(w.attrs), r.Attrs) {
-		if a.Key == "path" {
+		switch a.Key {
+		case "path":
 			path = a.Value.String()
-		} else if a.Key == "err" {
+		case "err":
 			cause, _ = a.Value.Any().(error)
+		case "users":
+			for _, user := range a.Value.Any().([]string) {
+				add(&w.mu, &w.fenced, user)
+			}
 		}
 	}
 	if path != "" && errors.Is(cause, cfs.Superseded) {
 		add(&w.mu, &w.superseded, path)
 	}
 	return nil
+}
+
+func (l *lossRecord) hasFenced(uid uint32) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Contains(l.fenced, cfs.UserOf(uid).String())
 }
 
 // contact identifies a period in which a mount has kept its session, and has learned of no absence.

@@ -131,12 +131,18 @@ func (m *mount) withFile(ctx context.Context, dir cfs.Ino, name string, flags in
 
 // writeFile creates a file if necessary, writes data at its start, and syncs it.
 func (m *mount) writeFile(ctx context.Context, dir cfs.Ino, name string, flags int, data []byte) error {
-	return m.withFile(ctx, dir, name, os.O_WRONLY|os.O_CREATE|flags, func(f openFile) error {
-		if _, err := f.WriteAt(ctx, data, 0); err != nil {
-			return err
-		}
-		return f.Sync(ctx)
-	})
+	return m.writeFileAs(ctx, root, dir, name, flags, data)
+}
+
+func (m *mount) writeFileAs(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, flags int, data []byte) error {
+	f, err := m.OpenAt(ctx, cred, dir, name, os.O_WRONLY|os.O_CREATE|flags)
+	if err != nil {
+		return err
+	}
+	if _, err = f.WriteAt(ctx, data, 0); err == nil {
+		err = f.Sync(ctx)
+	}
+	return errors.Join(err, f.Close(ctx))
 }
 
 // writeAndClose is like writeFile, but does not sync.

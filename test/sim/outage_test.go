@@ -33,6 +33,9 @@ const (
 	jobSpread = 20 * time.Millisecond
 )
 
+// outageUsers run the jobs of each mount.
+var outageUsers = []uint32{0, 1001, 1002, 1003}
+
 // temper is the worst that rivals do to a mount that is cut off.
 type temper int
 
@@ -236,6 +239,10 @@ func (o *outage) prepareTasks(ctx context.Context) {
 			cellBytes: pick(o.rng, 16, 16, 512, 4096, 16<<10), hot: o.rng.IntN(4),
 			calls: map[*taskStep]func(context.Context) error{}, files: map[int]openFile{},
 		}
+		if !o.Library { // A program that links the library is one user.
+			uid := pick(o.rng, outageUsers...)
+			t.user = cfs.Cred{UID: uid, GID: uid}
+		}
 		if job == "strided" {
 			t.cellBytes = min(t.cellBytes, 4096)
 		}
@@ -300,40 +307,64 @@ func (t *task) compete(ctx context.Context) {
 	}
 }
 
-// fenceOf judges what has become of a mount's session.
-func (o *outage) fenceOf(mount int) fence {
+// breaks returns the users of a mount whose locks or claims a rival may have broken during an
+// absence, and those for whom that is certain.
+func (o *outage) breaks(mount int) (may, must map[uint32]bool) {
 	m, cut, healed := o.group[mount], o.cut.Load(), o.healed.Load()
 	// The first cut has made it absent, if it has learned of an absence or has lost its session.
 	wasAway := o.recut == 0 && (o.calm || len(o.Addrs) > 1) && (m.losses.absences.Load() > 0 || m.interrupted())
-	may, must := o.expired[mount] || !o.calm && o.length > sessionLimit/2, o.expired[mount]
+	may, must = map[uint32]bool{}, map[uint32]bool{}
 	for _, t := range o.tasks {
 		if t.mount != mount {
 			continue
 		}
-		r := &t.rival
-		may, must = may || r.tookLock, must || r.tookLock && r.end < healed
-		if len(t.job.fences) == 0 || !r.breaks || !t.job.creates {
-			continue
-		}
-		claim := &taskStep{} // It was made before the job.
+		r, claim := &t.rival, &taskStep{} // Without steps, the claim was made before the job.
 		if len(t.steps) > 0 {
 			claim = t.steps[0]
 		}
-		may = may || claim.start < cut || claim.end < healed || r.end > healed
-		must = must || wasAway && claim.err == nil && claim.end < r.start && r.end < healed
+		breaksClaim := len(t.job.fences) > 0 && r.breaks && t.job.creates
+		if r.tookLock || breaksClaim && (claim.start < cut || claim.end < healed || r.end > healed) {
+			may[t.user.UID] = true
+		}
+		if r.end < healed && (r.tookLock || breaksClaim && wasAway && claim.err == nil && claim.end < r.start) {
+			must[t.user.UID] = true
+		}
 	}
-	switch fenced := m.interrupted(); {
-	case fenced && !may:
-		o.violated("%s lost its session in %s, although no lock was taken and no claim was broken", m.name, o.name)
-	case must && !fenced:
+	return may, must
+}
+
+// judgeFences checks what has become of a mount's session and of its users, and adds that to
+// fences.
+func (o *outage) judgeFences(mount int, fences map[party]fence) {
+	m := o.group[mount]
+	may, must := o.breaks(mount)
+	oldLevel := o.Level != 0 && o.Level < cfs.LevelContainment
+	mayEnd := o.expired[mount] || !o.calm && o.length > sessionLimit/2 || may[0] || oldLevel && len(may) > 0
+	mustEnd, ended := o.expired[mount] || must[0], m.interrupted()
+	if ended && !mayEnd {
+		o.violated("%s lost its session in %s, although no lock and no claim of root was broken", m.name, o.name)
+	} else if mustEnd && !ended {
 		o.violated("%s kept its session in %s, although it had to be fenced", m.name, o.name)
-	case must:
+	} else if mustEnd {
 		o.world.Log.Info(fencedMount)
-		return fencedWhileAway
-	case fenced:
-		return fencedLater
 	}
-	return notFenced
+	for _, uid := range outageUsers {
+		// Root's changes go with those of any user.
+		mayFence, mustFence := may[uid] || uid == 0 && len(may) > 0, mustEnd || must[uid] || uid == 0 && len(must) > 0
+		switch fenced := m.losses.hasFenced(uid); {
+		case fenced && !mayFence:
+			o.violated("%s has fenced user %d in %s, whose locks and claims were not broken", m.name, uid, o.name)
+		case mustFence && !fenced && !ended:
+			o.violated("%s has not fenced user %d in %s", m.name, uid, o.name)
+		case mustFence:
+			fences[party{mount, uid}] = fencedWhileAway
+		case fenced || ended:
+			fences[party{mount, uid}] = fencedLater
+		}
+	}
+	if len(must) > 0 && !ended {
+		o.world.Log.Info(fencedUser)
+	}
 }
 
 // verify waits for the replay, and judges its result.
@@ -345,8 +376,9 @@ func (o *outage) verify(ctx context.Context) {
 		o.excuse(m, errorOf(m.list(ctx, o.top)), "list")
 	}
 	time.Sleep(time.Second) // Recovery files get their paths.
+	h.fences = map[party]fence{}
 	for i := range o.group {
-		h.fences = append(h.fences, o.fenceOf(i))
+		o.judgeFences(i, h.fences)
 	}
 	for _, t := range o.tasks {
 		var err error

@@ -103,12 +103,18 @@ const (
 	syncsFile
 )
 
+// party is a user of a mount.
+type party struct {
+	mount int // the index in the group that is cut off
+	uid   uint32
+}
+
 // taskStep is a call of a job.
 type taskStep struct {
 	interval
-	what  string
-	kind  stepKind
-	mount int // the index in the group that is cut off
+	what string
+	kind stepKind
+	party
 	// effect changes the state, and reports whether the call can succeed in it.
 	effect func(*taskState) bool
 	letter byte // of a write
@@ -140,7 +146,7 @@ type taskHistory struct {
 	final   taskView
 }
 
-// fence is what has become of the session of a mount.
+// fence is what has become of a party's uncommitted changes as a whole.
 type fence int
 
 const (
@@ -154,7 +160,7 @@ type outageHistory struct {
 	cut, healed int64
 	// brief is set if the cut was too short for others to stop waiting.
 	brief  bool
-	fences []fence // by mount
+	fences map[party]fence
 	tasks  []*taskHistory
 }
 
@@ -209,14 +215,14 @@ func (o *outageHistory) permits(t *taskHistory, fates []fate, f fate, depends lo
 		return false
 	case step.kind == closesFile || step.kind == syncsFile:
 		if step.err != nil {
-			return f != lost && (failed || o.fences[step.mount] != notFenced)
+			return f != lost && (failed || o.fences[step.party] != notFenced)
 		}
 		return f != lost && (step.kind == closesFile || !unreported)
 	case step.commits && buffered:
 		return false
 	case f == lost:
 		return step.err != nil || !step.commits && (step.kind != writesCell || step.saved)
-	case mustDrop || buffered && o.fences[step.mount] == fencedWhileAway:
+	case mustDrop || buffered && o.fences[step.party] == fencedWhileAway:
 		return false
 	case f == beforeRival:
 		return step.start < o.cut || t.rival.end > o.healed
@@ -251,7 +257,7 @@ func (o *outageHistory) reproduces(t *taskHistory, fates []fate, depends lossRul
 		mayDepend, _ := depends(step)
 		conflicts := t.rival.conflicts && !step.private && (!o.brief || step.err != nil)
 		follows := slices.Contains(fates[:i], lost) && (!possible || step.err != nil)
-		if !conflicts && !mayDepend && !follows && o.fences[step.mount] == notFenced {
+		if !conflicts && !mayDepend && !follows && o.fences[step.party] == notFenced {
 			return false
 		}
 	}
@@ -273,8 +279,8 @@ func (t *taskHistory) lostClose(fates []fate, kinds ...stepKind) *taskStep {
 type verdict struct{ replayed, conflicts, dependents int }
 
 // check returns an error for the first task that has no explanation. A change of names depends on
-// the data of each file that its mount has closed before, and on its earlier renames, so the tasks
-// are judged together.
+// the data of each file that its party has closed before, and on its earlier renames, so the tasks
+// are judged together. No two users share a file, so none may lose anything because of another.
 func (o *outageHistory) check() (v verdict, _ error) {
 	var mayBeLost, mustBeLost []*taskStep // closes and renames
 	for _, t := range o.tasks {
@@ -294,8 +300,8 @@ func (o *outageHistory) check() (v verdict, _ error) {
 		}
 	}
 	depends := func(s *taskStep) (may, must bool) {
-		may = slices.ContainsFunc(mayBeLost, func(c *taskStep) bool { return c != s && c.mount == s.mount && c.start < s.end })
-		must = slices.ContainsFunc(mustBeLost, func(c *taskStep) bool { return c.mount == s.mount && c.err == nil && c.end < s.start })
+		may = slices.ContainsFunc(mayBeLost, func(c *taskStep) bool { return c != s && c.party == s.party && c.start < s.end })
+		must = slices.ContainsFunc(mustBeLost, func(c *taskStep) bool { return c.party == s.party && c.err == nil && c.end < s.start })
 		return s.kind == changesNames && may, s.kind == changesNames && must && s.start < o.healed
 	}
 	for _, t := range o.tasks {
@@ -306,7 +312,7 @@ func (o *outageHistory) check() (v verdict, _ error) {
 		for i, step := range t.steps {
 			_, dependent := depends(step)
 			switch {
-			case o.brief || step.kind >= closesFile || step.start < o.cut || step.end > o.healed || o.fences[step.mount] != notFenced:
+			case o.brief || step.kind >= closesFile || step.start < o.cut || step.end > o.healed || o.fences[step.party] != notFenced:
 			case dependent:
 				v.dependents++
 			case !slices.ContainsFunc(all, func(fates []fate) bool { return fates[i] == lost }):
@@ -322,7 +328,7 @@ func (o *outageHistory) check() (v verdict, _ error) {
 func (t *taskHistory) String() string {
 	text := fmt.Sprintf("%q, which was %q, after %s during %v (conflicts: %t), and:", t.final, t.initial.view(), t.rival.what, t.rival.interval, t.rival.conflicts)
 	for _, s := range t.steps {
-		text += fmt.Sprintf("\n\t%s on mount %d during %v: error %v, saved %t", s.what, s.mount, s.interval, s.err, s.saved)
+		text += fmt.Sprintf("\n\t%s by %+v during %v: error %v, saved %t", s.what, s.party, s.interval, s.err, s.saved)
 	}
 	return text
 }
@@ -334,16 +340,20 @@ func TestOutageHistory(t *testing.T) {
 		fence                       fence
 		cells                       string
 		legal                       bool
+		creator                     uint32
 	}{
-		"replayed":                  {cells: "a", created: true, legal: true},
-		"lost without a conflict":   {cells: "o", saved: true},
-		"name lost without a cause": {cells: "a"},
-		"lost to a conflict":        {rivalWrites: true, cells: "R", saved: true, legal: true},
-		"newer data replaced":       {rivalWrites: true, cells: "a", created: true},
-		"no recovery file":          {rivalWrites: true, cells: "R"},
-		"name overtakes lost data":  {rivalWrites: true, cells: "R", saved: true, created: true},
-		"fenced":                    {fence: fencedWhileAway, cells: "o", saved: true, legal: true},
-		"replayed despite a fence":  {fence: fencedWhileAway, cells: "a"},
+		"replayed":                    {cells: "a", created: true, legal: true},
+		"lost without a conflict":     {cells: "o", saved: true},
+		"name lost without a cause":   {cells: "a"},
+		"lost to a conflict":          {rivalWrites: true, cells: "R", saved: true, legal: true},
+		"newer data replaced":         {rivalWrites: true, cells: "a", created: true},
+		"no recovery file":            {rivalWrites: true, cells: "R"},
+		"name overtakes lost data":    {rivalWrites: true, cells: "R", saved: true, created: true},
+		"fenced":                      {fence: fencedWhileAway, cells: "o", saved: true, legal: true},
+		"another user's name is kept": {rivalWrites: true, cells: "R", saved: true, created: true, creator: 1, legal: true},
+		"another user's name is lost": {rivalWrites: true, cells: "R", saved: true, creator: 1},
+		"another user is fenced too":  {fence: fencedWhileAway, cells: "o", saved: true, creator: 1},
+		"replayed despite a fence":    {fence: fencedWhileAway, cells: "a"},
 	} {
 		first := &taskHistory{final: taskView{modelFile{cells: c.cells}.String()}, steps: []*taskStep{
 			{interval: interval{2, 3}, kind: writesCell, saved: c.saved, effect: func(s *taskState) bool { return s.write(oldFile, 0, 'a') }},
@@ -355,12 +365,12 @@ func TestOutageHistory(t *testing.T) {
 			return !c.rivalWrites || s.write(oldFile, 0, byRival)
 		}}
 		second := &taskHistory{rival: rivalCall{interval: interval{8, 9}, effect: noEffect}, steps: []*taskStep{
-			{interval: interval{6, 7}, effect: func(s *taskState) bool { *s.at('y') = jobFile; return true }},
+			{interval: interval{6, 7}, party: party{uid: c.creator}, effect: func(s *taskState) bool { *s.at('y') = jobFile; return true }},
 		}}
 		if c.created {
 			second.final[1] = modelFile{}.String()
 		}
-		o := outageHistory{cut: 1, healed: 10, fences: []fence{c.fence}, tasks: []*taskHistory{first, second}}
+		o := outageHistory{cut: 1, healed: 10, fences: map[party]fence{{}: c.fence}, tasks: []*taskHistory{first, second}}
 		if _, err := o.check(); (err == nil) != c.legal {
 			t.Errorf("%s: got %v, want legal = %t", name, err, c.legal)
 		}

@@ -32,8 +32,9 @@ type task struct {
 	dir, ino  cfs.Ino
 	cellBytes int
 	job       taskJob
-	mount     int    // of the job
-	other     *mount // of the rival
+	mount     int      // of the job
+	user      cfs.Cred // of the job
+	other     *mount   // of the rival
 	// contested is set if another mount has changed the directory before.
 	contested bool
 
@@ -50,7 +51,7 @@ type taskJob struct {
 	script func(*task, context.Context) error
 	// creates is set if x does not exist at the start.
 	creates bool
-	// fences lists the rivals that may end the job's session.
+	// fences lists the rivals that may fence the job's user.
 	fences []string
 }
 
@@ -76,7 +77,7 @@ var taskJobs = map[string]taskJob{
 	"utimes": {script: func(t *task, _ context.Context) error { t.utimes(); return nil }},
 	"rename": {script: func(t *task, _ context.Context) error { t.rename('x', 'y'); return nil }},
 	"unlink": {script: func(t *task, _ context.Context) error {
-		t.add("unlink", changesNames, func(ctx context.Context) error { return t.group[t.mount].Unlink(ctx, root, t.dir, "x") },
+		t.add("unlink", changesNames, func(ctx context.Context) error { return t.group[t.mount].Unlink(ctx, t.user, t.dir, "x") },
 			func(s *taskState) bool { old := *s.at('x'); *s.at('x') = noFile; return old != noFile })
 		return nil
 	}},
@@ -107,7 +108,9 @@ var taskJobs = map[string]taskJob{
 		return nil
 	}},
 	"mkdir": {creates: true, fences: nameRivals, script: func(t *task, _ context.Context) error {
-		step := t.add("mkdir", changesNames, func(ctx context.Context) error { return errorOf(t.group[t.mount].Mkdir(ctx, root, t.dir, "x", 0o755)) },
+		step := t.add("mkdir", changesNames, func(ctx context.Context) error {
+			return errorOf(t.group[t.mount].Mkdir(ctx, t.user, t.dir, "x", 0o755))
+		},
 			func(s *taskState) bool {
 				free := *s.at('x') == noFile
 				*s.at('x'), s.files[jobFile].isDir = jobFile, true
@@ -118,7 +121,7 @@ var taskJobs = map[string]taskJob{
 	}},
 	"lock file": {creates: true, fences: nameRivals, script: func(t *task, ctx context.Context) error {
 		*t.initial.at('x') = oldFile
-		return t.group[t.mount].writeFile(ctx, t.dir, "x", os.O_EXCL, nil)
+		return t.group[t.mount].writeFileAs(ctx, t.user, t.dir, "x", os.O_EXCL, nil)
 	}},
 }
 
@@ -134,7 +137,7 @@ func (t *task) cellData(letter byte) []byte {
 func (t *task) prepare(ctx context.Context) (err error) {
 	m := t.group[t.mount]
 	owner := pick(t.rng, m, m, t.other)
-	if t.dir, err = owner.Mkdir(ctx, root, t.top, t.name, 0o755); err != nil {
+	if t.dir, err = owner.Mkdir(ctx, root, t.top, t.name, 0o777); err != nil {
 		return err
 	}
 	if err := owner.writeFile(ctx, t.dir, "first", 0, nil); err != nil {
@@ -147,7 +150,7 @@ func (t *task) prepare(ctx context.Context) (err error) {
 		}
 	}
 	if !t.job.creates {
-		if err := owner.writeFile(ctx, t.dir, "x", 0, bytes.Repeat(t.cellData('o'), 3)); err != nil {
+		if err := owner.writeFileAs(ctx, t.user, t.dir, "x", 0, bytes.Repeat(t.cellData('o'), 3)); err != nil {
 			return err
 		}
 		attr, err := m.Lookup(ctx, root, t.dir, "x")
@@ -160,13 +163,13 @@ func (t *task) prepare(ctx context.Context) (err error) {
 }
 
 func (t *task) add(what string, kind stepKind, call func(context.Context) error, effect func(*taskState) bool) *taskStep {
-	step := &taskStep{what: what, kind: kind, mount: t.mount, effect: effect}
+	step := &taskStep{what: what, kind: kind, party: party{t.mount, t.user.UID}, effect: effect}
 	t.steps, t.calls[step] = append(t.steps, step), call
 	return step
 }
 
 func (t *task) openOld(ctx context.Context, mount, flags int) error {
-	f, err := t.group[mount].Open(ctx, root, t.ino, os.O_RDWR|flags)
+	f, err := t.group[mount].Open(ctx, t.user, t.ino, os.O_RDWR|flags)
 	if err == nil {
 		t.files[mount] = f
 	}
@@ -217,7 +220,7 @@ func (t *task) write(mount, cell int) {
 
 func (t *task) create(name byte, flags int) {
 	step := t.add(fmt.Sprintf("create %c with flags %#x", name, flags), changesNames, func(ctx context.Context) error {
-		f, err := t.group[t.mount].OpenAt(ctx, root, t.dir, string(name), os.O_RDWR|os.O_CREATE|flags)
+		f, err := t.group[t.mount].OpenAt(ctx, t.user, t.dir, string(name), os.O_RDWR|os.O_CREATE|flags)
 		if err == nil {
 			t.files[t.mount] = f
 		}
@@ -235,7 +238,7 @@ func (t *task) create(name byte, flags int) {
 
 func (t *task) rename(from, to byte) {
 	t.add(fmt.Sprintf("rename %c to %c", from, to), changesNames, func(ctx context.Context) error {
-		return t.group[t.mount].Rename(ctx, root, t.dir, string(from), t.dir, string(to), 0)
+		return t.group[t.mount].Rename(ctx, t.user, t.dir, string(from), t.dir, string(to), 0)
 	}, func(s *taskState) bool { return s.rename(from, to) }).renames = true
 }
 
@@ -247,7 +250,7 @@ func (t *task) setAttr(ctx context.Context, mask cfs.SetMask, to cfs.Attr) error
 		}
 		t.ino = attr.Ino
 	}
-	return t.group[t.mount].SetAttr(ctx, root, t.ino, mask, to)
+	return t.group[t.mount].SetAttr(ctx, t.user, t.ino, mask, to)
 }
 
 func (t *task) chmod() {
