@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/resolver"
 )
 
 // ResolveNode returns the ID of the node that text names: by its number, by its address in the
@@ -37,17 +39,18 @@ func (c *Client) ResolveNode(ctx context.Context, text string) (cfs.NodeID, erro
 
 // nodesOnHost returns those nodes with an IP address that run on a host.
 func (c *Client) nodesOnHost(ctx context.Context, all []cfs.Node, name string) (nodes []cfs.Node) {
-	ipOf := func(n cfs.Node) net.IP {
+	ipOf := func(n cfs.Node) netip.Addr {
 		host, _, _ := net.SplitHostPort(n.Addr) // A malformed address has no IP address.
-		return net.ParseIP(host)
+		ip, _ := netip.ParseAddr(host)
+		return ip.Unmap()
 	}
-	resolve := sync.OnceValue(func() []net.IP {
-		ips, _ := net.DefaultResolver.LookupIP(ctx, "ip", name) // An unknown name matches no node.
+	resolve := sync.OnceValue(func() []netip.Addr {
+		ips, _ := resolver.Lookup(ctx, name) // An unknown name matches no node.
 		return ips
 	})
-	for _, s := range c.conn().Inspect(ctx, slices.DeleteFunc(slices.Clone(all), func(n cfs.Node) bool { return ipOf(n) == nil })...) {
+	for _, s := range c.conn().Inspect(ctx, slices.DeleteFunc(slices.Clone(all), func(n cfs.Node) bool { return !ipOf(n).IsValid() })...) {
 		host := string(s.Reply.GetHostName())
-		if namesHost(name, host) || host == "" && slices.ContainsFunc(resolve(), ipOf(s.Node).Equal) {
+		if namesHost(name, host) || host == "" && slices.Contains(resolve(), ipOf(s.Node)) {
 			nodes = append(nodes, s.Node)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/claudefs/claudefs/admin/internal/conn"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/healthcheck"
+	"github.com/claudefs/claudefs/internal/resolver"
 )
 
 // severityWarning is the Reason.Severity of a warning.
@@ -85,6 +86,9 @@ func (v *survey) lacksQuorum() bool {
 func (v *survey) stepQuorum() string {
 	var down []string
 	for _, s := range v.servers {
+		if s.Node.Voter && resolver.Failed(s.Err) {
+			return fmt.Sprintf("This machine cannot resolve %s, so the voters may be running. Check its name servers and /etc/hosts.", s.Node.Addr)
+		}
 		if s.Node.Voter && s.Err != nil {
 			down = append(down, fmt.Sprintf("node %d (%s)", s.Node.ID, s.Node.Addr))
 		}

@@ -3,14 +3,18 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net"
+	"net/netip"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/hostport"
+	"github.com/claudefs/claudefs/internal/resolver"
 )
 
 // anyHost is the default host to listen on.
@@ -62,6 +66,7 @@ func (c *Config) findOwnSeed(ctx context.Context) (cfs.NodeID, error) {
 		ids = []cfs.NodeID{cfs.NodeID(at + 1)}
 	}
 	listenHost, listenPort, _ := net.SplitHostPort(c.Listen)
+	var lookupErr error
 	if len(ids) != 1 {
 		named := len(ids) > 0
 		ids = c.seedsWhere(func(host, port string) bool {
@@ -71,14 +76,20 @@ func (c *Config) findOwnSeed(ctx context.Context) (cfs.NodeID, error) {
 			if named {
 				return sameHostName(host, name)
 			}
-			return answersAt(ctx, listenHost, host)
+			// A name that does not resolve may be that of a machine which does not exist yet.
+			ours, err := answersAt(ctx, listenHost, host)
+			lookupErr = cmp.Or(lookupErr, err)
+			return ours
 		})
 	}
 	if len(ids) == 1 {
 		return ids[0], nil
 	}
-	return 0, cfs.Errorf("node id", cfs.Usage, "cannot tell which of the seed nodes %s is this server (%s): pass its host name or position with --node-id",
-		strings.Join(c.Seeds, ","), name)
+	const unknown = "cannot tell which of the seed nodes %s is this server (%s): pass its host name or position with --node-id"
+	if len(ids) == 0 && lookupErr != nil { // The next start may succeed, so it is no usage error.
+		return 0, cfs.Errorf("node id", cfs.Unavailable, unknown+"; %w", strings.Join(c.Seeds, ","), name, lookupErr)
+	}
+	return 0, cfs.Errorf("node id", cfs.Usage, unknown, strings.Join(c.Seeds, ","), name)
 }
 
 // seedsWhere returns the node IDs of the seeds that match.
@@ -106,39 +117,43 @@ func sameHostName(a, b string) bool {
 func isWildcard(host string) bool { return host == "" || net.ParseIP(host).IsUnspecified() }
 
 // answersAt reports whether a server on this machine that listens on listenHost is reached at host.
-func answersAt(ctx context.Context, listenHost, host string) bool {
+func answersAt(ctx context.Context, listenHost, host string) (bool, error) {
 	if !isWildcard(listenHost) {
-		return hostsMeet(listenHost, host)
+		return hostsMeet(ctx, listenHost, host)
 	}
-	// A name that does not resolve is another machine's, which may not exist yet.
-	ips, _ := net.DefaultResolver.LookupIP(ctx, "ip", host)
+	ips, err := resolver.Lookup(ctx, host)
 	local, _ := net.InterfaceAddrs()
 	return slices.ContainsFunc(local, func(addr net.Addr) bool {
 		network, ok := addr.(*net.IPNet)
-		return ok && slices.ContainsFunc(ips, network.IP.Equal)
-	})
+		return ok && slices.ContainsFunc(ips, func(ip netip.Addr) bool { return network.IP.Equal(ip.AsSlice()) })
+	}), err
 }
 
 // defaultJoinAddrs sets the addresses of a new server that is not a seed node. If it listens on
 // every address, it advertises the one from which it reaches the cluster.
-func (c *Config) defaultJoinAddrs(ctx context.Context) {
+func (c *Config) defaultJoinAddrs(ctx context.Context) error {
 	c.Listen = cmp.Or(c.Listen, net.JoinHostPort(anyHost, strconv.Itoa(hostport.ServerPort)))
 	host, port, err := net.SplitHostPort(c.Listen)
 	if err != nil || c.Advertise != "" || !isWildcard(host) || port == "0" {
-		return
+		return nil
 	}
 	if c.Network != nil {
-		return // The operating system's routes do not apply.
+		return nil // The operating system's routes do not apply.
 	}
+	var offline error
 	for _, addr := range c.Join {
 		// Connecting a UDP socket selects a route and sends nothing.
-		conn, err := new(net.Dialer).DialContext(ctx, "udp", addr)
+		conn, err := resolver.Dial(ctx, new(net.Dialer), "udp", addr)
+		if resolver.Failed(err) || errors.Is(err, syscall.ENETUNREACH) {
+			offline = cfs.E("connect to "+addr, cfs.Unavailable, err)
+		}
 		if err != nil {
-			continue // If all fail, checkJoined asks for --advertise.
+			continue // If all fail for other reasons, checkJoined asks for --advertise.
 		}
 		local, _, _ := net.SplitHostPort(conn.LocalAddr().String())
 		_ = conn.Close()
 		c.Advertise = net.JoinHostPort(local, port)
-		return
+		return nil
 	}
+	return offline
 }

@@ -3,6 +3,7 @@ package wire
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"net"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/resolver"
 )
 
 // peerTimeout bounds how long a peer may be silent in the middle of a frame,
@@ -36,17 +38,22 @@ const unixPrefix = "unix:"
 
 // Listen listens on addr, "HOST:PORT" or "unix:/path". An address that is in use is
 // cfs.Busy, one that makes no sense cfs.Usage; both name it. A socket file that
-// a dead process has left is replaced.
+// a dead process has left is replaced. A name that does not resolve, or an address that the machine
+// lacks, is cfs.Unavailable: both are normal while a network starts.
 func Listen(addr string) (net.Listener, error) {
 	op := "listen on " + addr
 	lc := net.ListenConfig{KeepAliveConfig: keepAlive()}
 	lc.SetMultipathTCP(false) // No client uses it.
 	path, isUnix := strings.CutPrefix(addr, unixPrefix)
 	if !isUnix {
-		if _, err := net.ResolveTCPAddr("tcp", addr); err != nil {
+		numeric, err := resolveListenAddr(addr)
+		if resolver.Failed(err) {
+			return nil, cfs.E(op, cfs.Unavailable, err)
+		}
+		if err != nil {
 			return nil, cfs.E(op, cfs.Usage, err)
 		}
-		ln, err := lc.Listen(context.Background(), "tcp", addr)
+		ln, err := lc.Listen(context.Background(), "tcp", numeric)
 		return ln, listenError(op, err)
 	}
 	if path == "" {
@@ -62,6 +69,22 @@ func Listen(addr string) (net.Listener, error) {
 	return ln, listenError(op, err)
 }
 
+// resolveListenAddr checks HOST:PORT, and replaces a host name with its address.
+func resolveListenAddr(addr string) (string, error) {
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil && addr != "" { // An empty address means any.
+		return "", err
+	}
+	if _, err := net.LookupPort("tcp", port); err != nil {
+		return "", fmt.Errorf("invalid port %q", port)
+	}
+	if host == "" {
+		return addr, nil
+	}
+	ip, err := resolver.ListenAddr(context.Background(), host)
+	return net.JoinHostPort(ip.String(), port), err
+}
+
 // listenError classifies err; it returns a plain nil for nil.
 func listenError(op string, err error) error {
 	switch {
@@ -69,6 +92,8 @@ func listenError(op string, err error) error {
 		return nil
 	case errors.Is(err, syscall.EADDRINUSE):
 		return cfs.Errorf(op, cfs.Busy, "address already in use")
+	case errors.Is(err, syscall.EADDRNOTAVAIL):
+		return cfs.E(op, cfs.Unavailable, err)
 	}
 	return cfs.E(op, cfs.KindOf(err), err)
 }
@@ -89,21 +114,29 @@ func abandonedSocket(path string) bool {
 
 // dial connects to addr, "HOST:PORT" or "unix:/path". Whatever goes wrong but
 // the end of ctx is cfs.Unavailable.
-func dial(ctx context.Context, addr string) (net.Conn, error) {
+func dial(ctx context.Context, addr string) (nc net.Conn, err error) {
 	d := net.Dialer{KeepAliveConfig: keepAlive()}
-	network, target := "tcp", addr
 	if path, ok := strings.CutPrefix(addr, unixPrefix); ok {
-		network, target = "unix", path
+		nc, err = d.DialContext(ctx, "unix", path)
+	} else {
+		nc, err = resolver.Dial(ctx, &d, "tcp", addr)
 	}
-	nc, err := d.DialContext(ctx, network, target)
 	switch {
-	case err != nil && ctx.Err() != nil:
+	case err != nil && ctx.Err() != nil && !resolver.Failed(err):
 		return nil, cfs.ContextError(ctx, "connect to "+addr)
 	case err != nil:
 		return nil, cfs.E("connect to "+addr, cfs.Unavailable, err)
 	}
 	tune(nc)
 	return nc, nil
+}
+
+// blameLookup gives the timeout of a wait for a connection its cause, if that is the name's lookup.
+func blameLookup(addr string, err error) error {
+	if cause := resolver.Unresolved(addr); cause != nil && cfs.KindOf(err) == cfs.Timeout {
+		return cfs.E("", cfs.Timeout, cause)
+	}
+	return err
 }
 
 func keepAlive() net.KeepAliveConfig {

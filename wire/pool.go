@@ -214,9 +214,9 @@ func (p *Pool) conn(ctx context.Context, addr string, s *poolSlot) (*Conn, error
 	select {
 	case <-dialing:
 	case <-stalled:
-		return nil, errStalled
+		return nil, blameLookup(addr, errStalled)
 	case <-ctx.Done():
-		return nil, cfs.ContextError(ctx, "")
+		return nil, blameLookup(addr, cfs.ContextError(ctx, ""))
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -69,6 +69,9 @@ func (p *Package) notTable(s *ast.ValueSpec, i int) string {
 	if p.Dir == "internal/hostfs" && s.Names[i].Name == "mounts" {
 		return "" // Paths are global to a process, and so is the table that resolves them.
 	}
+	if p.Dir == "internal/resolver" && s.Names[i].Name == "shared" {
+		return "" // Host names are global to a process too.
+	}
 	if p.Dir == "internal/testkit" && s.Names[i].Name == "singleProcessor" {
 		return "" // GOMAXPROCS is global to a process.
 	}

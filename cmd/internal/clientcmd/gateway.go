@@ -16,6 +16,7 @@ import (
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/identity"
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/internal/resolver"
 	"github.com/claudefs/claudefs/internal/scrape"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/wire"
@@ -54,7 +55,7 @@ func IsWildcard(host string) bool { return host == "" || net.ParseIP(host).IsUns
 func LocalAddress(ctx context.Context, servers []string) string {
 	for _, server := range servers {
 		// Connecting a UDP socket selects a route and sends nothing.
-		conn, err := new(net.Dialer).DialContext(ctx, "udp", server)
+		conn, err := resolver.Dial(ctx, new(net.Dialer), "udp", server)
 		if err != nil {
 			continue
 		}

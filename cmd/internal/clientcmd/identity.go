@@ -18,6 +18,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/identity"
+	"github.com/claudefs/claudefs/internal/resolver"
 	"github.com/claudefs/claudefs/pki"
 )
 
@@ -119,6 +120,8 @@ func ExplainDial(err error) error {
 	switch op, ok := errors.AsType[*net.OpError](err); {
 	case !ok || op.Op != "dial" || cfs.KindOf(err) == cfs.Canceled:
 		return err
+	case resolver.Failed(err):
+		return fmt.Errorf("%w; check the address, and this machine's name servers", err)
 	case errors.Is(op, fs.ErrPermission):
 		return fmt.Errorf("%w; run the command as root", err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
 	"github.com/claudefs/claudefs/gateway/nfs"
+	"github.com/claudefs/claudefs/internal/resolver"
 	"github.com/claudefs/claudefs/pki"
 )
 
@@ -104,16 +105,11 @@ func (f *Flags) serve(ctx context.Context, g *Gateway, h Host) error {
 // carry host names.
 func (f *Flags) advertisedHost(ctx context.Context, servers []string) (string, error) {
 	if host := cmp.Or(f.advertise.host, f.listen.host); !clientcmd.IsWildcard(host) {
-		addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+		addr, err := resolver.ListenAddr(ctx, host)
 		if err != nil {
-			return "", cfs.E("resolve the NFS address", cfs.NotFound, err)
+			return "", cfs.E("resolve the NFS address", cfs.Unavailable, err)
 		}
-		for _, addr := range addrs {
-			if addr.Unmap().Is4() { // net.Listen prefers IPv4 too.
-				return addr.Unmap().String(), nil
-			}
-		}
-		return addrs[0].String(), nil
+		return addr.String(), nil
 	}
 	return clientcmd.LocalAddress(ctx, servers), nil
 }

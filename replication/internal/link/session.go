@@ -16,8 +16,7 @@ const (
 	// round trips and two commits.
 	handshakeTimeouts = 3
 	// dialTimeouts is the time to resolve the target and open a TCP connection, in units of
-	// Config.Timeout. A resolver waits 5 s for a dead name server before it tries the next, and
-	// net.Dialer divides the rest among the target's addresses.
+	// Config.Timeout.
 	dialTimeouts = 3
 )
 

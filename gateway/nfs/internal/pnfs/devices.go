@@ -15,6 +15,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/internal/resolver"
 )
 
 // SegmentBytes is the part of a file that a client reads from one data server.
@@ -104,12 +105,12 @@ func resolve(ctx context.Context, hostPort string) (netip.AddrPort, error) {
 	if err != nil {
 		return netip.AddrPort{}, err
 	}
-	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	addrs, err := resolver.Lookup(ctx, host)
 	if err != nil {
 		return netip.AddrPort{}, err
 	}
-	lowest := slices.MinFunc(addrs, func(a, b netip.Addr) int { return a.Unmap().Compare(b.Unmap()) })
-	return netip.AddrPortFrom(lowest.Unmap().WithZone(""), uint16(port)), nil
+	lowest := slices.MinFunc(addrs, netip.Addr.Compare)
+	return netip.AddrPortFrom(lowest.WithZone(""), uint16(port)), nil
 }
 
 // Segment is the range of a file, without End, that one data server serves. End may be proto.ToEnd.
