@@ -25,8 +25,11 @@ const (
 	daemonGrace = 10 * time.Second
 )
 
-// A daemon reports its start in one line: "ok", or an exit status and why it failed.
-const reportOK = "ok"
+// A daemon reports its start in one line: "ok", "waiting" and why, or an exit status and why.
+const (
+	reportOK      = "ok"
+	reportWaiting = "waiting "
+)
 
 // closeInheritedOnExec keeps the descriptors that this process inherited, other than the standard
 // three, from its children. A daemon would otherwise hold its caller's pipes, locks and mounts open.
@@ -43,9 +46,18 @@ func closeInheritedOnExec() error {
 	return nil
 }
 
-// startDaemon runs a command of this program as a daemon in its own session, and returns when the
-// daemon has reported its start. The daemon's standard output and standard error go to log.
-func startDaemon(ctx context.Context, command string, args []string, log *os.File, limit time.Duration) error {
+// daemonSpec describes the daemon of a mount.
+type daemonSpec struct {
+	args     []string // of "cfs mount"
+	token    string   // passed through a pipe, because other users can read arguments
+	takeover bool
+	limit    time.Duration // of its start
+	log      *os.File      // receives its standard output and standard error
+	warnings io.Writer
+}
+
+// start runs the daemon, and returns when it has reported its start.
+func (d daemonSpec) start(ctx context.Context) error {
 	const op = "start the daemon"
 	self, err := os.Executable()
 	if err != nil {
@@ -59,37 +71,59 @@ func startDaemon(ctx context.Context, command string, args []string, log *os.Fil
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
 	defer report.Close()
-	cmd := exec.Command(self, append([]string{command, fmt.Sprintf("--ready-fd=%d", readyFD)}, args...)...)
+	cmd := exec.Command(self, "mount", "--detach", fmt.Sprintf("--ready-fd=%d", readyFD))
+	if d.token != "" {
+		cmd.Args, cmd.Stdin = append(cmd.Args, "--token=@/dev/stdin"), strings.NewReader(d.token)
+	}
+	cmd.Args = append(cmd.Args, d.args...)
 	cmd.Args[0] = programName // this program may have been started as mount(8)'s helper
 	cmd.Dir = "/"             // keeps no other mount busy
 	// args already has the settings, and a systemd socket belongs to the caller's unit.
 	cmd.Env = append(os.Environ(), cli.NoConfigEnv+"=1", "NOTIFY_SOCKET=")
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout, cmd.Stderr = d.log, d.log
 	cmd.ExtraFiles = []*os.File{child}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	// Until this process exits, autofs blocks every process outside its group that touches the mount
+	// point. So the daemon detaches itself once it has mounted. A takeover mounts nothing, and must not
+	// get the terminal's SIGINT.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: d.takeover}
 	err = cmd.Start()
 	_ = child.Close()
 	if err != nil {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
-	_ = report.SetReadDeadline(time.Now().Add(limit + daemonGrace))
+	_ = report.SetReadDeadline(time.Now().Add(d.limit + daemonGrace))
 	stop := context.AfterFunc(ctx, func() { _ = report.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
 	line, err := io.ReadAll(io.LimitReader(report, maxReport))
 	if err != nil {
-		_ = cmd.Process.Signal(syscall.SIGTERM)
-		_ = cmd.Wait()
+		stopDaemon(cmd)
 		if ctx.Err() != nil {
 			return cfs.Errorf(op, cfs.Canceled, "interrupted")
 		}
-		return cfs.Errorf(op, cfs.Timeout, "no response within %s", limit+daemonGrace)
+		return cfs.Errorf(op, cfs.Timeout, "no response within %s", d.limit+daemonGrace)
 	}
 	text := strings.TrimSpace(string(line))
 	if text == reportOK {
 		return cmd.Process.Release()
 	}
+	if why, ok := strings.CutPrefix(text, reportWaiting); ok {
+		fmt.Fprintf(d.warnings, "warning: not mounted yet; process %d keeps trying: %s\n", cmd.Process.Pid, why)
+		return cmd.Process.Release()
+	}
 	exit := cmd.Wait()
 	return parseReport(op, text, exit)
+}
+
+// stopDaemon asks a daemon to exit, and waits for at most daemonGrace. It does not kill the daemon,
+// which may have mounted just now and have data to commit.
+func stopDaemon(cmd *exec.Cmd) {
+	_ = cmd.Process.Signal(syscall.SIGTERM) // It may have exited.
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
+	select {
+	case <-exited:
+	case <-time.After(daemonGrace):
+	}
 }
 
 // parseReport turns a daemon's failure into the error that it had.
@@ -121,7 +155,8 @@ func (e *daemonError) Unwrap() error {
 
 // reporter tells the process that started a daemon how that went.
 type reporter struct {
-	pipe *os.File // nil in the foreground
+	pipe   *os.File // nil in the foreground
+	detach bool     // start a new session before reporting
 }
 
 // newReporter takes the pipe over; fd 0 is none.
@@ -135,9 +170,6 @@ func newReporter(fd int) *reporter {
 
 // tell reports success, or err, and ends the pipe; only the first one counts.
 func (r *reporter) tell(err error) {
-	if r.pipe == nil {
-		return
-	}
 	text := reportOK
 	if err != nil {
 		code := cli.ExitFailed
@@ -145,6 +177,23 @@ func (r *reporter) tell(err error) {
 			code = cli.ExitUsage
 		}
 		text = fmt.Sprintf("%d %s", code, cli.OneLine(err))
+	}
+	r.send(text)
+}
+
+// tellWaiting lets "cfs mount" return before the mount exists. A supervisor keeps waiting.
+func (r *reporter) tellWaiting(cause error) {
+	if r.detach {
+		r.send(reportWaiting + cli.OneLine(cause))
+	}
+}
+
+func (r *reporter) send(text string) {
+	if r.pipe == nil {
+		return
+	}
+	if r.detach {
+		_, _ = syscall.Setsid() // It fails only after a takeover, which began in a new session.
 	}
 	// Nobody may be listening any more: then nobody needs to know.
 	_, _ = io.WriteString(r.pipe, text+"\n")

@@ -50,6 +50,8 @@ type mountFlags struct {
 	syslog     bool
 	recovery   string // the value of --recovery-dir
 	foreground bool
+	retry      bool // the value of --bg
+	detach     bool
 	coherence  string
 	readyFD    int
 	words      []string // the mount(8) options that Options was built from
@@ -119,6 +121,7 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 	fl.BoolVar(&f.SyncNames, "sync-names", false, "commit each create, rename and unlink before it returns")
 	fl.BoolVar(&f.Options.CommitOnClose, "commit-on-close", false, "commit a written file's data, attributes and name before close returns, as NFS does")
 	fl.BoolVar(&f.foreground, "foreground", false, "serve the mount from this process instead of a daemon")
+	fl.BoolVar(&f.retry, "bg", false, "if the cluster is unreachable, return and keep trying in the background")
 	fl.BoolVar(&f.Takeover, "takeover", false, "replace the daemon of the mount at MOUNTPOINT and inherit its flags; the mount must use --transport dev")
 	fl.BoolVar(&f.KeepMounted, "keep-mounted", false, "at SIGTERM, commit and exit without unmounting, so that the next \"cfs mount\" continues the mount")
 	addTransport(fl, &f.Transport)
@@ -134,7 +137,9 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 	f.identity.AddToken(fl)
 	f.identity.Roles = []cfs.Role{cfs.RoleClient, cfs.RoleGateway, cfs.RoleAdmin, cfs.RoleStorage}
 	fl.IntVar(&f.readyFD, "ready-fd", 0, "file descriptor on which the daemon reports its start")
+	fl.BoolVar(&f.detach, "detach", false, "start a new session before reporting on --ready-fd")
 	// They fail only for a name that is not a flag.
+	_ = fl.MarkHidden("detach")
 	_ = fl.MarkHidden("ready-fd")
 	_ = fl.MarkHidden("source")
 }
@@ -212,6 +217,7 @@ func (f *mountFlags) check() error {
 // run does what the flags, which are in fl, say.
 func (f *mountFlags) run(cmd *cobra.Command, fl *pflag.FlagSet, point string) (err error) {
 	rep := newReporter(f.readyFD)
+	rep.detach = f.detach
 	defer func() { rep.tell(err) }()
 	if err := f.check(); err != nil {
 		return err
@@ -236,13 +242,23 @@ func (f *mountFlags) run(cmd *cobra.Command, fl *pflag.FlagSet, point string) (e
 	if f.recovery != "" && f.recovery != "off" && !filepath.IsAbs(f.recovery) {
 		return cli.Usage("--recovery-dir", "want an absolute path, or off")
 	}
-	if err := f.identify(cmd); err != nil {
+	if f.identity.Dir != "" {
+		if f.identity.Dir, err = filepath.Abs(f.identity.Dir); err != nil {
+			return cfs.E("--identity-dir", cfs.KindOf(err), err)
+		}
+	}
+	// An automounter retries at the next access, and must not be told of a mount that does not exist.
+	f.retry = f.retry && !f.Takeover && !automounted(point)
+	console, err := cli.NewLogger(cmd.ErrOrStderr(), f.logLevel)
+	if err == nil && !f.retry { // Otherwise each attempt does this, because it may need the servers.
+		err = f.identify(cmd.Context(), console)
+	}
+	if err != nil {
 		return err
 	}
 	if !f.foreground {
 		return f.daemonize(cmd, fl, point)
 	}
-	f.Inheritable = mountd.CommandLine{Flags: f.changedFlags(fl), Options: strings.Join(f.words, ",")}
 	log, closeLog, err := f.openLog(cmd.ErrOrStderr())
 	if err != nil {
 		return err
@@ -251,7 +267,7 @@ func (f *mountFlags) run(cmd *cobra.Command, fl *pflag.FlagSet, point string) (e
 	if fl.Changed("cache-ttl") && f.CacheTTL > client.MaxObserverTTL {
 		log.Warn("--cache-ttl is capped: the kernel revalidates sooner, from the mount's own cache", "requested", f.CacheTTL, "effective", client.MaxObserverTTL)
 	}
-	err = f.serve(cmd.Context(), point, log, rep)
+	err = f.serve(cmd.Context(), fl, point, log, rep)
 	if err != nil && (f.syslog || f.logsApartFromStderr()) { // The caller prints it only to standard error.
 		log.Error("mount failed", "mountpoint", point, "err", err)
 	}
@@ -259,7 +275,7 @@ func (f *mountFlags) run(cmd *cobra.Command, fl *pflag.FlagSet, point string) (e
 }
 
 // serve prepares this process, and serves the mount from it.
-func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, rep *reporter) error {
+func (f *mountFlags) serve(ctx context.Context, fl *pflag.FlagSet, point string, log *slog.Logger, rep *reporter) error {
 	tuneRuntime(&f.Windows)
 	go sysmon.Relax(ctx, log)
 	cfg := f.Config
@@ -269,12 +285,21 @@ func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, 
 		cfg.Traces = optrace.New(0, clientcmd.RecentTraces)
 	}
 	go cli.PauseBySignal(ctx, cfg.Traces.Pause)
-	return mountd.New(cfg).Run(ctx, func() {
-		rep.tell(nil)
-		// The check is empty on purpose. Any request could wait for the cluster, and a watchdog that
-		// killed the mount during an outage would lose its dirty data. It runs until the process exits.
-		cli.NotifyReady(ctx, log, func(context.Context) error { return nil })
-	})
+	run := func(ready func()) error {
+		cfg.Store = f.Store
+		cfg.Inheritable = mountd.CommandLine{Flags: f.changedFlags(fl), Options: strings.Join(f.words, ",")}
+		return mountd.New(cfg).Run(ctx, func() {
+			ready()
+			rep.tell(nil)
+			// The check is empty on purpose. Any request could wait for the cluster, and a watchdog that
+			// killed the mount during an outage would lose its dirty data. It runs until the process exits.
+			cli.NotifyReady(ctx, log, func(context.Context) error { return nil })
+		})
+	}
+	if f.retry {
+		return f.serveWithRetries(ctx, point, log, rep, run)
+	}
+	return run(func() {})
 }
 
 // inherit gives each flag that is not on the command line the running daemon's value, and returns
@@ -308,34 +333,25 @@ func (f *mountFlags) inherit(fl *pflag.FlagSet, name string) (point string, err 
 
 // daemonize starts a daemon that does the same in the foreground, and waits for its report.
 func (f *mountFlags) daemonize(cmd *cobra.Command, fl *pflag.FlagSet, point string) error {
-	if _, err := cli.NewLogger(cmd.ErrOrStderr(), f.logLevel); err != nil {
-		return err
-	}
 	output, err := f.daemonOutput(cmd.ErrOrStderr())
 	if err != nil {
 		return err
 	}
 	defer output.Close()
-	ctx, limit := cmd.Context(), f.Timeout
+	ctx := cmd.Context()
+	d := daemonSpec{args: f.daemonArgs(fl, point), takeover: f.Takeover, limit: f.Timeout, log: output, warnings: cmd.ErrOrStderr()}
 	if f.Takeover { // Stopping a daemon that has just taken over would unmount.
-		ctx, limit = context.WithoutCancel(ctx), limit+mountd.TakeoverTimeout
+		ctx, d.limit = context.WithoutCancel(ctx), d.limit+mountd.TakeoverTimeout
 	}
-	return startDaemon(ctx, "mount", f.daemonArgs(fl, point), output, limit)
+	if f.retry { // The daemon enrols too.
+		d.token, d.limit = f.identity.Token, d.limit+f.Timeout
+	}
+	return d.start(ctx)
 }
 
-// identify finds this machine's certificate, or gets it: before there is a daemon, so that the token
-// is not one of its arguments.
-func (f *mountFlags) identify(cmd *cobra.Command) error {
-	log, err := cli.NewLogger(cmd.ErrOrStderr(), f.logLevel)
-	if err != nil {
-		return err
-	}
-	if f.identity.Dir != "" {
-		if f.identity.Dir, err = filepath.Abs(f.identity.Dir); err != nil {
-			return cfs.E("--identity-dir", cfs.KindOf(err), err)
-		}
-	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), f.Timeout)
+// identify finds this machine's certificate, or exchanges the token for one.
+func (f *mountFlags) identify(ctx context.Context, log *slog.Logger) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
 	defer cancel()
 	if f.Store, err = f.identity.Open(ctx, f.Servers, f.ClusterID, log); err != nil {
 		return err
@@ -355,7 +371,7 @@ func (f *mountFlags) changedFlags(fl *pflag.FlagSet) map[string]string {
 			flags[flag.Name] = value
 		}
 	})
-	for _, name := range []string{"token", "options", "ready-fd", "foreground", "takeover"} {
+	for _, name := range []string{"token", "options", "ready-fd", "detach", "bg", "foreground", "takeover"} {
 		delete(flags, name)
 	}
 	flags["server"] = strings.Join(f.Servers, ",")
@@ -367,6 +383,9 @@ func (f *mountFlags) daemonArgs(fl *pflag.FlagSet, point string) []string {
 	args := []string{"--foreground", "--options=" + strings.Join(f.words, ",")}
 	if f.Takeover {
 		args = append(args, "--takeover")
+	}
+	if f.retry {
+		args = append(args, "--bg")
 	}
 	flags := f.changedFlags(fl)
 	for _, name := range slices.Sorted(maps.Keys(flags)) {

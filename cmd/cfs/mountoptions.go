@@ -52,7 +52,7 @@ var otherOptions = []string{
 var contextOptions = []string{"context", "fscontext", "defcontext", "rootcontext"}
 
 // startingFlags are flags that are no options: they say how and where to start.
-var startingFlags = []string{"server", "source", "path", "options", "foreground", "takeover", "ready-fd", "help"}
+var startingFlags = []string{"server", "source", "path", "options", "foreground", "takeover", "ready-fd", "detach", "help"}
 
 // apply takes options over, to flags of fl where they are of these. sloppy ignores those that are unknown.
 func (f *mountFlags) apply(fl *pflag.FlagSet, text string, sloppy bool) error {
@@ -121,6 +121,9 @@ func (f *mountFlags) applyOne(fl *pflag.FlagSet, name, value string, valued bool
 		}
 		f.words = append(f.words, name+"="+value)
 		return true, nil
+	}
+	if name == "fg" && !valued {
+		name, value, valued = "bg", "false", true
 	}
 	flag := fl.Lookup(strings.ReplaceAll(name, "_", "-"))
 	if flag == nil || strings.Contains(name, "-") || slices.Contains(startingFlags, flag.Name) {

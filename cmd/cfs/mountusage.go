@@ -9,6 +9,6 @@ var mountFlagGroups = []cli.FlagGroup{
 	{Title: "Choose consistency and durability", Flags: "coherence commit-on-close sync-names lazy-dir-times cache-ttl recovery-dir"},
 	{Title: "Cache files on a local disk", Flags: "cache-* write-passthrough"},
 	{Title: "Tune memory and throughput", Flags: "*-memory in-flight connections read-ahead max-background"},
-	{Title: "Run or replace the daemon", Flags: "foreground transport takeover keep-mounted"},
+	{Title: "Run or replace the daemon", Flags: "foreground bg transport takeover keep-mounted"},
 	{Title: "Monitor and debug", Flags: "metrics log-* syslog trace"},
 }

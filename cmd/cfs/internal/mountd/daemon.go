@@ -78,6 +78,11 @@ func (d *Daemon) mount(ctx context.Context) error {
 	o, err := claimOrphan(d.point, d.log)
 	if o != nil {
 		defer o.keeper.Close()
+		defer func() {
+			if d.lock != o.lock { // This process may try again.
+				_ = o.lock.f.Close() // discard may have closed it.
+			}
+		}()
 	}
 	connecting, cancel := context.WithTimeout(ctx, d.cfg.Timeout)
 	defer cancel()
