@@ -365,7 +365,7 @@ func (h *Health) checkDeviceFailures(s *conn.State, server conn.Inspection) {
 		case known == nil || served:
 			h.report(healthcheck.DeviceFailed, "node %d cannot use %s: %s", server.Node.ID, path, cause)
 		case known.State != cfs.StateOut:
-			h.report(healthcheck.DeviceFailed, "device %v has failed (%s): %s", id, path, cause).NextStep = h.unlessNeeded(stepReplace(id))
+			h.report(healthcheck.DeviceFailed, "device %v has failed (%s): %s", id, path, cause).NextStep = h.unlessNeeded(stepUnopened(d))
 		}
 	}
 }

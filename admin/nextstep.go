@@ -7,6 +7,7 @@ import (
 	"github.com/claudefs/claudefs/admin/internal/conn"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/healthcheck"
+	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // The next steps that replace the action of a check.
@@ -53,6 +54,14 @@ func removalStep(s *conn.State, n cfs.Node) string {
 
 func stepReplace(id cfs.DeviceID) string {
 	return fmt.Sprintf(`Replace it with "cfs admin device replace %v PATH", or remove it with "cfs admin device remove %[1]v".`, id)
+}
+
+func stepUnopened(d *wirepb.FailedDevice) string {
+	replace := stepReplace(cfs.DeviceID(d.Id))
+	if d.Awaited {
+		return "Reconnect the drive, and it returns by itself. If it is broken: " + replace
+	}
+	return replace
 }
 
 func stepReplication(s *ReplicationStatus) string {

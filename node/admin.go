@@ -4,16 +4,12 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
-
-// retireEvery is how often it is looked for devices that the cluster needs no more.
-const retireEvery = time.Second
 
 // admin carries out what an administrator asks of this node; the rest is the leader's.
 func (n *Node) admin(ctx context.Context, r *wire.Request) (wire.Response, error) {
@@ -84,7 +80,7 @@ func (n *Node) addDevice(ctx context.Context, path string, force bool) (*wirepb.
 	if err := n.admit(c, m); err != nil {
 		return nil, errors.Join(err, n.devices.drop(c))
 	}
-	n.metrics.deviceFailed.DeleteLabelValues(c.path)
+	n.publishFailures()
 	text := "device " + id.String() + " is in service"
 	if c.made {
 		text = "formatted: " + text
@@ -114,25 +110,16 @@ func needless(m *cfs.Map, id cfs.DeviceID) bool {
 	return true
 }
 
-// retireDevices closes devices that the cluster has removed and needs no more, until ctx ends.
+// retireDevices closes the devices that the cluster has removed and no longer needs.
 func (n *Node) retireDevices(ctx context.Context) {
-	tick := time.NewTicker(retireEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
+	for _, id := range n.store.Devices() {
+		if needless(n.raft.Map(), id) {
+			n.retire(id)
 		}
-		for _, id := range n.store.Devices() {
-			if needless(n.raft.Map(), id) {
-				n.retire(id)
-			}
-		}
-		for _, f := range n.devices.failures() {
-			if needless(n.raft.Map(), f.id) || f.missing && n.isUnlisted(ctx, f.id) {
-				n.retireFailed(f)
-			}
+	}
+	for _, f := range n.devices.failures() {
+		if needless(n.raft.Map(), f.id) || f.missing && n.isUnlisted(ctx, f.id) {
+			n.retireFailed(f)
 		}
 	}
 }
@@ -204,7 +191,7 @@ func (n *Node) inspect() *wirepb.InspectReply {
 		}
 	}
 	for _, f := range n.devices.failures() {
-		reply.FailedDevices = append(reply.FailedDevices, &wirepb.FailedDevice{Id: uint32(f.id), Path: f.path, Error: f.err.Error()})
+		reply.FailedDevices = append(reply.FailedDevices, &wirepb.FailedDevice{Id: uint32(f.id), Path: f.path, Error: f.err.Error(), Awaited: f.missing})
 	}
 	return reply
 }

@@ -213,6 +213,18 @@ func (d *dataDir) servers() []string {
 	return slices.Clone(d.state.Servers)
 }
 
+// entry returns what was last seen in a slot.
+func (d *dataDir) entry(slot uint16) (deviceEntry, bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, e := range d.state.entries() {
+		if e.Slot == slot {
+			return e, true
+		}
+	}
+	return deviceEntry{}, false
+}
+
 // openDataDir makes and locks the directory and reads who lives there. A
 // directory of another node or cluster is refused.
 func openDataDir(cfg *Config) (*dataDir, error) {

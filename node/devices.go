@@ -39,7 +39,8 @@ type failedDevice struct {
 	id   cfs.DeviceID // 0 if the path has never held one of the node's devices
 	path string
 	err  error
-	// missing is set if the device was not found, as opposed to found and rejected.
+	// missing is set if the device was not found, as opposed to found and rejected. The drive watcher
+	// searches for it.
 	missing bool
 }
 
@@ -212,8 +213,8 @@ func (s *deviceSet) add(cfg *Config, dir *dataDir, path string, m *cfs.Map) (*ca
 	s.mu.Lock()
 	open := slices.Clone(s.opened)
 	s.mu.Unlock()
-	if len(open) >= min(s.room, maxDevices) {
-		return nil, cfs.Errorf(op, cfs.NoSpace, "the server has %d devices and no buffers for another: restart it first", len(open))
+	if err := s.checkRoom(op); err != nil {
+		return nil, err
 	}
 	if slices.ContainsFunc(open, func(o *candidate) bool { return o.path == abs }) {
 		return nil, cfs.Errorf(op, cfs.Busy, "already in use by this server")
@@ -248,6 +249,24 @@ func (s *deviceSet) add(cfg *Config, dir *dataDir, path string, m *cfs.Map) (*ca
 		return nil, errors.Join(err, s.drop(c))
 	}
 	return c, err
+}
+
+// checkRoom returns an error if the arena has no memory for the log of another device.
+func (s *deviceSet) checkRoom(op string) error {
+	if open := len(s.paths()); open >= min(s.room, maxDevices) {
+		return cfs.Errorf(op, cfs.NoSpace, "the server has %d devices and no buffers for another: restart it first", open)
+	}
+	return nil
+}
+
+// paths returns the paths of the open devices.
+func (s *deviceSet) paths() (paths []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range s.opened {
+		paths = append(paths, c.path)
+	}
+	return paths
 }
 
 // drop closes a device and removes it from the set. It does nothing if c is nil.
@@ -316,6 +335,15 @@ func (s *deviceSet) failures() []failedDevice {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.failed)
+}
+
+// updateFailure replaces the reason why a device is unusable.
+func (s *deviceSet) updateFailure(id cfs.DeviceID, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if i := slices.IndexFunc(s.failed, func(f failedDevice) bool { return f.id == id }); i >= 0 {
+		s.failed[i].err = err
+	}
 }
 
 // clearFailure stops reporting a device as failed.

@@ -104,6 +104,17 @@ func (s *search) locate(e deviceEntry) (string, error) {
 	}
 }
 
+// relocate is like locate, but prefers the device's last path to any copy, as a start does.
+func (s *search) relocate(e deviceEntry) (string, error) {
+	if sb, err := nvme.Probe(e.Path); err == nil && sb.UUID.String() == e.UUID {
+		return e.Path, nil
+	}
+	return s.locate(e)
+}
+
+// succeed notes whether the command line still names the device by the path of an earlier entry.
+func (c *candidate) succeed(e deviceEntry) { c.moved = c.added && (e.Moved || !e.Added) }
+
 // inventory is what a start finds at the device paths.
 type inventory struct {
 	found    []*candidate
@@ -133,7 +144,7 @@ func (s *deviceSet) takeInventory(cfg *Config, dir *dataDir, added []string) (*i
 			inv.missing = append(inv.missing, failedDevice{id: cfs.MakeDeviceID(cfg.NodeID, e.Slot), path: e.Path, err: err, missing: true})
 			continue
 		}
-		c.moved = c.added && (e.Moved || !e.Added)
+		c.succeed(e)
 		if c.path != e.Path {
 			cfg.Logger.Warn("device found under a new name", "device", c.sb.Device.String(), "path", c.path, "was", e.Path)
 		}

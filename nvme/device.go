@@ -170,6 +170,10 @@ func lookAt(path string) (*syscall.Stat_t, Kind, error) {
 func openLocked(path string, flags int, wait time.Duration) (*os.File, error) {
 	for deadline := time.Now().Add(wait); ; time.Sleep(lockPoll) {
 		f, err := os.OpenFile(path, flags, 0)
+		if err == nil && flags&os.O_EXCL != 0 {
+			// The open has claimed a block device. udev would not process one that is also locked.
+			return f, nil
+		}
 		if err == nil {
 			if err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == nil {
 				return f, nil

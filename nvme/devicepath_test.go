@@ -157,6 +157,10 @@ func TestDeviceBusy(t *testing.T) {
 	}
 	r := newDeviceRig(t, true)
 	for _, path := range pathList(*deviceBusy) {
+		// The file system may have left a copy of an earlier superblock.
+		if _, err := Probe(path); err != nil && cfs.KindOf(err) != cfs.NotFound && cfs.KindOf(err) != cfs.Corrupt {
+			t.Errorf("probing needs no claim, but got %v", err)
+		}
 		if _, err := openDevice(path, r.ring, 2*lockPoll); cfs.KindOf(err) != cfs.Busy || !strings.Contains(err.Error(), path) {
 			t.Errorf("%s: %v", path, err)
 		}
@@ -287,6 +291,9 @@ func TestDeviceVanishes(t *testing.T) {
 				}
 			}
 			t.Logf("%v", errs[0])
+			if !(&Disk{Device: dev}).Gone() {
+				t.Error("the device is not gone")
+			}
 			if err := dev.Close(); err != nil {
 				t.Errorf("Close: %v", err)
 			}

@@ -1,22 +1,12 @@
 package nvme
 
-import (
-	"io"
-	"os"
-)
+import "io"
 
 // GrownBytes returns the size of the whole segments that would fit behind the formatted part of
 // the disk. It notices a resize while the disk is open, and sends no command to the device.
 func (d *Disk) GrownBytes(sb Superblock) int64 {
-	var f *os.File
-	switch dev := d.Device.(type) {
-	case *hostDevice:
-		f = dev.f
-	case *passthrough:
-		f = dev.block
-	}
 	size := d.Info().SizeBytes
-	if f != nil {
+	if f := d.file(); f != nil {
 		// After an error, such as that of a closed disk, the size at the open is the best known.
 		if end, err := f.Seek(0, io.SeekEnd); err == nil {
 			size = end

@@ -5,7 +5,8 @@ import (
 	"io"
 	"os"
 	"syscall"
-	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/hostfs"
@@ -25,7 +26,7 @@ func OpenDisk(path string, cfg iopath.RingConfig) (*Disk, error) {
 	if dev := simulatedDevice(path); dev != nil {
 		return &Disk{Device: dev, engine: io.NopCloser(nil)}, nil
 	}
-	return openDisk(path, cfg, lockWait)
+	return openDisk(path, cfg)
 }
 
 // simulatedDevice returns the device that a simulated machine has at path, or nil.
@@ -45,7 +46,7 @@ func newEngine(cfg iopath.RingConfig) (iopath.Engine, error) {
 	return iopath.NewEngine(cfg)
 }
 
-func openDisk(path string, cfg iopath.RingConfig, wait time.Duration) (*Disk, error) {
+func openDisk(path string, cfg iopath.RingConfig) (*Disk, error) {
 	kind, err := DeviceKind(path)
 	if err != nil {
 		return nil, err
@@ -59,7 +60,7 @@ func openDisk(path string, cfg iopath.RingConfig, wait time.Duration) (*Disk, er
 	if err != nil {
 		return nil, err
 	}
-	dev, err := openDevice(path, engine, wait)
+	dev, err := OpenDevice(path, engine)
 	if err != nil {
 		return nil, errors.Join(err, engine.Close())
 	}
@@ -88,24 +89,46 @@ func Probe(path string) (Superblock, error) {
 	if err != nil {
 		return Superblock{}, err
 	}
-	if kind == KindPassthrough { // a character device does not support read(2)
-		disk, err := openDisk(path, iopath.RingConfig{}, 0)
-		if err != nil {
-			return Superblock{}, err
+	readable := path
+	if kind == KindPassthrough {
+		// A character device does not support read(2). Opening it as a Disk would claim the namespace,
+		// and cause a udev event.
+		if readable, err = blockPathOf(path); err != nil {
+			return Superblock{}, cfs.E(op, cfs.KindOf(err), bareCause(err))
 		}
-		sb, err := readSuper(disk, op)
-		return sb, errors.Join(err, disk.Close())
 	}
-	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	f, err := os.OpenFile(readable, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return Superblock{}, cfs.E(op, cfs.KindOf(err), bareCause(err))
 	}
 	defer f.Close()
+	if kind == KindPassthrough { // Commands bypass the page cache, so it may be stale.
+		_ = unix.Fadvise(int(f.Fd()), 0, HeaderAreaBytes, unix.FADV_DONTNEED) // It is only advice.
+	}
 	size, err := f.Seek(0, io.SeekEnd)
 	if err != nil {
 		return Superblock{}, cfs.E(op, cfs.IO, bareCause(err))
 	}
 	return readSuper(&probedFile{f, Info{Path: path, Kind: kind, SizeBytes: size}}, op)
+}
+
+// blockPathOf returns the block device of the namespace whose character device is at path.
+func blockPathOf(path string) (string, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return "", err
+	}
+	namespace := adminOf(f)
+	if namespace.err != nil {
+		return "", namespace.err
+	}
+	name, _, err := system.sibling(info.Sys().(*syscall.Stat_t).Rdev, namespace.nsid)
+	return "/dev/" + name, err
 }
 
 // blockReader is the part of a Device that reading a superblock needs.

@@ -3,6 +3,7 @@ package store
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -51,8 +52,9 @@ type device struct {
 	requested   atomic.Int32  // passes that callers wait for
 
 	repaired, damaged, missing, reclaimed atomic.Uint64
-	reconciledNS                          atomic.Int64 // when a pass last ended, 0 for never
-	scrubFrom                             atomic.Int64 // ScrubbedBytes when the pass under way began, -1 for none
+	criticalWarning                       atomic.Uint32 // nvme.Health.Critical, as last read
+	reconciledNS                          atomic.Int64  // when a pass last ended, 0 for never
+	scrubFrom                             atomic.Int64  // ScrubbedBytes when the pass under way began, -1 for none
 
 	uncommitted *uncommittedWrites
 
@@ -158,6 +160,7 @@ func (s *Store) each(ctx context.Context, f func(context.Context, *device)) {
 	defer group.Wait()
 	running := map[*device]bool{}
 	for {
+		maps.DeleteFunc(running, func(d *device, _ bool) bool { return d.isGone() }) // frees its index
 		s.mu.RLock()
 		added := s.added
 		for _, d := range s.devices {

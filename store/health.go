@@ -61,8 +61,22 @@ func (d *device) queryHealth(logger *slog.Logger) *healthQuery {
 		if q.health, q.err = d.log.Health(); q.err != nil && cfs.KindOf(q.err) != cfs.Unsupported {
 			logger.Warn("cannot read device health", "device", d.id.String(), "err", q.err)
 		}
+		if q.err != nil {
+			return
+		}
+		bits := uint32(q.health.Critical)
+		if before := d.criticalWarning.Swap(bits); bits&^before != 0 {
+			logger.Warn("the drive reports a critical warning", "device", d.id.String(), "bits", bits)
+		}
 	}()
 	return q
+}
+
+// PollHealth starts to read the SMART logs that are due, and does not wait for them.
+func (s *Store) PollHealth() {
+	for _, d := range s.all() {
+		d.queryHealth(s.cfg.Logger)
+	}
 }
 
 func newHealthCollector(m *Metrics) *healthCollector {

@@ -62,7 +62,7 @@ var table = []Check{
 		Action:  `If the device's server is down, start it. Otherwise check its log, and run "cfs admin device replace DEVICE PATH" if the device has failed.`},
 	{Code: DeviceFailed, Severity: Degraded, Procedure: "maintain.md#devices",
 		Summary: "A server cannot use a device.",
-		Action:  "Correct the device's path or its hardware, then restart the server."},
+		Action:  `Correct the device's path or its hardware. A drive that was only missing returns by itself; for another, run "cfs admin device add" or restart the server.`},
 	{Code: DeviceFull, Severity: Degraded,
 		Summary: "A device is full.",
 		Action:  actionSpace},

@@ -10067,6 +10067,7 @@ type FailedDevice struct {
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`    // 0 if the path has never held one of the server's devices
 	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"` // where the device was last seen
 	Error         string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Awaited       bool                   `protobuf:"varint,4,opt,name=awaited,proto3" json:"awaited,omitempty"` // the server searches for it, and will readmit it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10120,6 +10121,13 @@ func (x *FailedDevice) GetError() string {
 		return x.Error
 	}
 	return ""
+}
+
+func (x *FailedDevice) GetAwaited() bool {
+	if x != nil {
+		return x.Awaited
+	}
+	return false
 }
 
 type DeviceInfo struct {
@@ -12690,11 +12698,12 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x0ffault_injection\x18\r \x01(\bR\x0efaultInjection\x12/\n" +
 	"\bvanished\x18\x0e \x03(\v2\x13.claudefs.wire.PartR\bvanished\x12\x1b\n" +
 	"\thost_name\x18\x0f \x01(\fR\bhostName\x12\x19\n" +
-	"\bclock_ns\x18\x10 \x01(\x10R\aclockNs\"H\n" +
+	"\bclock_ns\x18\x10 \x01(\x10R\aclockNs\"b\n" +
 	"\fFailedDevice\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\xb3\x05\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\x12\x18\n" +
+	"\aawaited\x18\x04 \x01(\bR\aawaited\"\xb3\x05\n" +
 	"\n" +
 	"DeviceInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +

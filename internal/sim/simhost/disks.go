@@ -120,5 +120,13 @@ func (d device) Flush() error {
 	return d.wrap(d.disk.Flush())
 }
 
+// Gone reports whether PullDevice has disconnected the device.
+func (d device) Gone() bool {
+	m := d.disks.machine
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return d.disks.devices[d.path] != d.disk && d.disk.Stopped()
+}
+
 func (device) Discard(_, _ int64) error { return nil }
 func (device) Close() error             { return nil }

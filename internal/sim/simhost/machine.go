@@ -67,7 +67,14 @@ func (m *Machine) RemoveDevice(path string) {
 	delete(m.disks.devices, path)
 }
 
-// ReturnDevice attaches a disk that RemoveDevice has detached.
+// PullDevice disconnects a device and cuts its power, and returns the disk as it is afterwards.
+func (m *Machine) PullDevice(path string) *sim.Disk {
+	disk := m.Device(path)
+	m.RemoveDevice(path)
+	return disk.AfterPowerCut()
+}
+
+// ReturnDevice attaches a disk that RemoveDevice or PullDevice has detached.
 func (m *Machine) ReturnDevice(path string, d *sim.Disk) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
