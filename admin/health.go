@@ -146,6 +146,7 @@ func (v *survey) runChecks() Health {
 	h.checkRisks(v.State)
 	h.checkLabels(v)
 	h.checkDomains(v.State)
+	h.checkHosts(v)
 	h.checkVersions(v)
 	h.limit("clocks", func() { h.checkClocks(v) })
 	h.limit("grown devices", func() { h.checkGrowth(v) })

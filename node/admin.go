@@ -187,11 +187,13 @@ func (n *Node) inspect() *wirepb.InspectReply {
 	for _, info := range reply.Devices {
 		if c := n.devices.find(cfs.DeviceID(info.Id)); c != nil {
 			info.Path, info.SharesMetadataDisk = c.path, n.dir.sharesDisk(c.path)
+			info.MissingFastPaths = c.dev.MissingFastPaths()
 			info.GrownBytes = uint64(c.dev.GrownBytes(c.log.Superblock()))
 		}
 	}
 	for _, f := range n.devices.failures() {
 		reply.FailedDevices = append(reply.FailedDevices, &wirepb.FailedDevice{Id: uint32(f.id), Path: f.path, Error: f.err.Error(), Awaited: f.missing})
 	}
+	n.host.Report(reply)
 	return reply
 }

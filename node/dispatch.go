@@ -35,10 +35,13 @@ func (d *dispatch) serve(ctx context.Context, r *wire.Request) (wire.Response, e
 func (d *dispatch) route(ctx context.Context, r *wire.Request) (wire.Response, error) {
 	switch r.Op {
 	case wire.OpGetShard:
+		began := d.node.host.Begin()
 		resp, err := d.serveStore(ctx, r)
 		d.holdBack(ctx)
+		d.node.host.End(began, err == nil)
 		return resp, err
 	case wire.OpPutShard, wire.OpDeleteShards, wire.OpListShards, wire.OpReportShard:
+		defer d.node.host.End(d.node.host.Begin(), false)
 		return d.serveStore(ctx, r)
 	case wire.OpTop:
 		return wire.Response{Body: d.done.addTo(d.raft.Top())}, nil

@@ -8,6 +8,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 const (
@@ -43,4 +44,10 @@ func (n *Node) watchLinks(ctx context.Context) {
 		}
 		n.unreachable.Store(&bad)
 	}
+}
+
+// pingPeer makes one round trip on the connection that watchLinks keeps open.
+func (n *Node) pingPeer(ctx context.Context, addr string) error {
+	_, err := n.pools[0].Call(ctx, addr, wire.OpPing, &wirepb.Empty{}, nil, nil, nil)
+	return err
 }

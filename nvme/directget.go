@@ -67,7 +67,7 @@ func (g *DirectGet) setCRCs(all []byte) {
 // records the error.
 func (g *DirectGet) End(ok bool) {
 	l := g.log
-	l.watched.end()
+	l.watched.end(0)
 	if ok && g.Header != nil {
 		crcs, err := l.checksumsIn(g.Header, &g.entry, &g.seg)
 		if ok = err == nil; ok {

@@ -9915,6 +9915,7 @@ type InspectReply struct {
 	Vanished          []*Part                `protobuf:"bytes,14,rep,name=vanished,proto3" json:"vanished,omitempty"`                                         // as of its copy of the roster
 	HostName          []byte                 `protobuf:"bytes,15,opt,name=host_name,json=hostName,proto3" json:"host_name,omitempty"`
 	ClockNs           int64                  `protobuf:"fixed64,16,opt,name=clock_ns,json=clockNs,proto3" json:"clock_ns,omitempty"` // its wall clock
+	Host              *HostReport            `protobuf:"bytes,30,opt,name=host,proto3" json:"host,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -10061,6 +10062,134 @@ func (x *InspectReply) GetClockNs() int64 {
 	return 0
 }
 
+func (x *InspectReply) GetHost() *HostReport {
+	if x != nil {
+		return x.Host
+	}
+	return nil
+}
+
+// HostReport describes a server's machine. A time of 0 is unknown.
+type HostReport struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	VolatileStorage []byte                 `protobuf:"bytes,1,opt,name=volatile_storage,json=volatileStorage,proto3" json:"volatile_storage,omitempty"` // what holds the data directory, if that is in memory
+	ReadNs          uint64                 `protobuf:"varint,2,opt,name=read_ns,json=readNs,proto3" json:"read_ns,omitempty"`                           // of a shard, without other requests in flight
+	RoundTrips      []*RoundTrip           `protobuf:"bytes,3,rep,name=round_trips,json=roundTrips,proto3" json:"round_trips,omitempty"`
+	Loaded          bool                   `protobuf:"varint,4,opt,name=loaded,proto3" json:"loaded,omitempty"` // its CPUs or its link may have been saturated recently
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *HostReport) Reset() {
+	*x = HostReport{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostReport) ProtoMessage() {}
+
+func (x *HostReport) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
+func (*HostReport) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
+}
+
+func (x *HostReport) GetVolatileStorage() []byte {
+	if x != nil {
+		return x.VolatileStorage
+	}
+	return nil
+}
+
+func (x *HostReport) GetReadNs() uint64 {
+	if x != nil {
+		return x.ReadNs
+	}
+	return 0
+}
+
+func (x *HostReport) GetRoundTrips() []*RoundTrip {
+	if x != nil {
+		return x.RoundTrips
+	}
+	return nil
+}
+
+func (x *HostReport) GetLoaded() bool {
+	if x != nil {
+		return x.Loaded
+	}
+	return false
+}
+
+type RoundTrip struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	Ns            uint64                 `protobuf:"varint,2,opt,name=ns,proto3" json:"ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RoundTrip) Reset() {
+	*x = RoundTrip{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RoundTrip) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RoundTrip) ProtoMessage() {}
+
+func (x *RoundTrip) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RoundTrip.ProtoReflect.Descriptor instead.
+func (*RoundTrip) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
+}
+
+func (x *RoundTrip) GetNode() uint32 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *RoundTrip) GetNs() uint64 {
+	if x != nil {
+		return x.Ns
+	}
+	return 0
+}
+
 // FailedDevice is a device that a server is running without.
 type FailedDevice struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10074,7 +10203,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10086,7 +10215,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10099,7 +10228,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -10153,13 +10282,16 @@ type DeviceInfo struct {
 	ReclaimStoppedBytes uint64                 `protobuf:"varint,19,opt,name=reclaim_stopped_bytes,json=reclaimStoppedBytes,proto3" json:"reclaim_stopped_bytes,omitempty"` // unexplained shards that made reclaim stop; 0 if it has not stopped
 	SharesMetadataDisk  bool                   `protobuf:"varint,20,opt,name=shares_metadata_disk,json=sharesMetadataDisk,proto3" json:"shares_metadata_disk,omitempty"`    // it is a file on the file system of the data directory
 	GrownBytes          uint64                 `protobuf:"varint,21,opt,name=grown_bytes,json=grownBytes,proto3" json:"grown_bytes,omitempty"`                              // unused space that it has gained since it was formatted
+	CriticalWarning     uint32                 `protobuf:"varint,30,opt,name=critical_warning,json=criticalWarning,proto3" json:"critical_warning,omitempty"`               // the bits of its SMART log
+	ServiceNs           uint64                 `protobuf:"varint,31,opt,name=service_ns,json=serviceNs,proto3" json:"service_ns,omitempty"`                                 // its busy time for each unit of work; 0 if unknown
+	MissingFastPaths    []string               `protobuf:"bytes,32,rep,name=missing_fast_paths,json=missingFastPaths,proto3" json:"missing_fast_paths,omitempty"`
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10171,7 +10303,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10184,7 +10316,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -10334,6 +10466,27 @@ func (x *DeviceInfo) GetGrownBytes() uint64 {
 	return 0
 }
 
+func (x *DeviceInfo) GetCriticalWarning() uint32 {
+	if x != nil {
+		return x.CriticalWarning
+	}
+	return 0
+}
+
+func (x *DeviceInfo) GetServiceNs() uint64 {
+	if x != nil {
+		return x.ServiceNs
+	}
+	return 0
+}
+
+func (x *DeviceInfo) GetMissingFastPaths() []string {
+	if x != nil {
+		return x.MissingFastPaths
+	}
+	return nil
+}
+
 // ReportShard tells a server that a reader found a shard damaged; the server looks for itself.
 type ReportShard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10346,7 +10499,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10358,7 +10511,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10371,7 +10524,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -10407,7 +10560,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10419,7 +10572,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10432,7 +10585,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Check) GetId() uint64 {
@@ -10459,7 +10612,7 @@ type Restripe struct {
 
 func (x *Restripe) Reset() {
 	*x = Restripe{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10471,7 +10624,7 @@ func (x *Restripe) String() string {
 func (*Restripe) ProtoMessage() {}
 
 func (x *Restripe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10484,7 +10637,7 @@ func (x *Restripe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restripe.ProtoReflect.Descriptor instead.
 func (*Restripe) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Restripe) GetWindow() *Window {
@@ -10503,7 +10656,7 @@ type RestripeReply struct {
 
 func (x *RestripeReply) Reset() {
 	*x = RestripeReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10515,7 +10668,7 @@ func (x *RestripeReply) String() string {
 func (*RestripeReply) ProtoMessage() {}
 
 func (x *RestripeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10528,7 +10681,7 @@ func (x *RestripeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestripeReply.ProtoReflect.Descriptor instead.
 func (*RestripeReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *RestripeReply) GetRewritten() bool {
@@ -10554,7 +10707,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10566,7 +10719,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10579,7 +10732,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -10649,7 +10802,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10661,7 +10814,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10674,7 +10827,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -10744,7 +10897,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10756,7 +10909,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10769,7 +10922,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -10839,7 +10992,7 @@ type SnapshotReply struct {
 
 func (x *SnapshotReply) Reset() {
 	*x = SnapshotReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10851,7 +11004,7 @@ func (x *SnapshotReply) String() string {
 func (*SnapshotReply) ProtoMessage() {}
 
 func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10864,7 +11017,7 @@ func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReply.ProtoReflect.Descriptor instead.
 func (*SnapshotReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *SnapshotReply) GetWindow() uint32 {
@@ -10885,7 +11038,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10897,7 +11050,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10910,7 +11063,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -10948,7 +11101,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10960,7 +11113,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10973,7 +11126,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -11027,7 +11180,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11039,7 +11192,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11052,7 +11205,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -11113,7 +11266,7 @@ type ShardRange struct {
 
 func (x *ShardRange) Reset() {
 	*x = ShardRange{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11125,7 +11278,7 @@ func (x *ShardRange) String() string {
 func (*ShardRange) ProtoMessage() {}
 
 func (x *ShardRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11138,7 +11291,7 @@ func (x *ShardRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRange.ProtoReflect.Descriptor instead.
 func (*ShardRange) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *ShardRange) GetDevice() uint32 {
@@ -11202,7 +11355,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11214,7 +11367,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11227,7 +11380,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -11254,7 +11407,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11266,7 +11419,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11279,7 +11432,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -11307,7 +11460,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11319,7 +11472,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11332,7 +11485,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -11368,7 +11521,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11380,7 +11533,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11393,7 +11546,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -11434,7 +11587,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11446,7 +11599,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11459,7 +11612,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -11489,7 +11642,7 @@ type SessionFault struct {
 
 func (x *SessionFault) Reset() {
 	*x = SessionFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11501,7 +11654,7 @@ func (x *SessionFault) String() string {
 func (*SessionFault) ProtoMessage() {}
 
 func (x *SessionFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11514,7 +11667,7 @@ func (x *SessionFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
 func (*SessionFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *SessionFault) GetSession() uint64 {
@@ -11556,7 +11709,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11568,7 +11721,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11581,7 +11734,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *FetchState) GetPiece() uint64 {
@@ -11610,7 +11763,7 @@ type ScheduleFailure struct {
 
 func (x *ScheduleFailure) Reset() {
 	*x = ScheduleFailure{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11622,7 +11775,7 @@ func (x *ScheduleFailure) String() string {
 func (*ScheduleFailure) ProtoMessage() {}
 
 func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11635,7 +11788,7 @@ func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
 func (*ScheduleFailure) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *ScheduleFailure) GetPath() []byte {
@@ -11671,7 +11824,7 @@ type Mute struct {
 
 func (x *Mute) Reset() {
 	*x = Mute{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11683,7 +11836,7 @@ func (x *Mute) String() string {
 func (*Mute) ProtoMessage() {}
 
 func (x *Mute) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11696,7 +11849,7 @@ func (x *Mute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mute.ProtoReflect.Descriptor instead.
 func (*Mute) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *Mute) GetCode() string {
@@ -12680,7 +12833,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\x06R\x02id\x12\x17\n" +
 	"\afrom_ns\x18\x04 \x01(\x12R\x06fromNs\x12\x13\n" +
-	"\x05to_ns\x18\x05 \x01(\x12R\x04toNs\"\x8d\x05\n" +
+	"\x05to_ns\x18\x05 \x01(\x12R\x04toNs\"\xbc\x05\n" +
 	"\fInspectReply\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\rR\x06nodeId\x123\n" +
 	"\adevices\x18\x02 \x03(\v2\x19.claudefs.wire.DeviceInfoR\adevices\x12)\n" +
@@ -12698,12 +12851,23 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x0ffault_injection\x18\r \x01(\bR\x0efaultInjection\x12/\n" +
 	"\bvanished\x18\x0e \x03(\v2\x13.claudefs.wire.PartR\bvanished\x12\x1b\n" +
 	"\thost_name\x18\x0f \x01(\fR\bhostName\x12\x19\n" +
-	"\bclock_ns\x18\x10 \x01(\x10R\aclockNs\"b\n" +
+	"\bclock_ns\x18\x10 \x01(\x10R\aclockNs\x12-\n" +
+	"\x04host\x18\x1e \x01(\v2\x19.claudefs.wire.HostReportR\x04host\"\xa3\x01\n" +
+	"\n" +
+	"HostReport\x12)\n" +
+	"\x10volatile_storage\x18\x01 \x01(\fR\x0fvolatileStorage\x12\x17\n" +
+	"\aread_ns\x18\x02 \x01(\x04R\x06readNs\x129\n" +
+	"\vround_trips\x18\x03 \x03(\v2\x18.claudefs.wire.RoundTripR\n" +
+	"roundTrips\x12\x16\n" +
+	"\x06loaded\x18\x04 \x01(\bR\x06loaded\"/\n" +
+	"\tRoundTrip\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12\x0e\n" +
+	"\x02ns\x18\x02 \x01(\x04R\x02ns\"b\n" +
 	"\fFailedDevice\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x18\n" +
-	"\aawaited\x18\x04 \x01(\bR\aawaited\"\xb3\x05\n" +
+	"\aawaited\x18\x04 \x01(\bR\aawaited\"\xab\x06\n" +
 	"\n" +
 	"DeviceInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
@@ -12732,7 +12896,11 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x15reclaim_stopped_bytes\x18\x13 \x01(\x04R\x13reclaimStoppedBytes\x120\n" +
 	"\x14shares_metadata_disk\x18\x14 \x01(\bR\x12sharesMetadataDisk\x12\x1f\n" +
 	"\vgrown_bytes\x18\x15 \x01(\x04R\n" +
-	"grownBytes\"h\n" +
+	"grownBytes\x12)\n" +
+	"\x10critical_warning\x18\x1e \x01(\rR\x0fcriticalWarning\x12\x1d\n" +
+	"\n" +
+	"service_ns\x18\x1f \x01(\x04R\tserviceNs\x12,\n" +
+	"\x12missing_fast_paths\x18  \x03(\tR\x10missingFastPaths\"h\n" +
 	"\vReportShard\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12)\n" +
 	"\x03key\x18\x02 \x01(\v2\x17.claudefs.wire.ShardKeyR\x03key\x12\x16\n" +
@@ -12857,7 +13025,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 131)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 133)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),      // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),          // 1: claudefs.wire.Backup.Action
@@ -12970,32 +13138,34 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*OpRecord)(nil),            // 108: claudefs.wire.OpRecord
 	(*OpStage)(nil),             // 109: claudefs.wire.OpStage
 	(*InspectReply)(nil),        // 110: claudefs.wire.InspectReply
-	(*FailedDevice)(nil),        // 111: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),          // 112: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),         // 113: claudefs.wire.ReportShard
-	(*Check)(nil),               // 114: claudefs.wire.Check
-	(*Restripe)(nil),            // 115: claudefs.wire.Restripe
-	(*RestripeReply)(nil),       // 116: claudefs.wire.RestripeReply
-	(*CheckReply)(nil),          // 117: claudefs.wire.CheckReply
-	(*Raft)(nil),                // 118: claudefs.wire.Raft
-	(*Snapshot)(nil),            // 119: claudefs.wire.Snapshot
-	(*SnapshotReply)(nil),       // 120: claudefs.wire.SnapshotReply
-	(*ShardKey)(nil),            // 121: claudefs.wire.ShardKey
-	(*PutShard)(nil),            // 122: claudefs.wire.PutShard
-	(*GetShard)(nil),            // 123: claudefs.wire.GetShard
-	(*ShardRange)(nil),          // 124: claudefs.wire.ShardRange
-	(*GetShardReply)(nil),       // 125: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),        // 126: claudefs.wire.DeleteShards
-	(*ListShards)(nil),          // 127: claudefs.wire.ListShards
-	(*ShardInfo)(nil),           // 128: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil),     // 129: claudefs.wire.ListShardsReply
-	(*SessionFault)(nil),        // 130: claudefs.wire.SessionFault
-	(*FetchState)(nil),          // 131: claudefs.wire.FetchState
-	(*ScheduleFailure)(nil),     // 132: claudefs.wire.ScheduleFailure
-	(*Mute)(nil),                // 133: claudefs.wire.Mute
-	(*Activity)(nil),            // 134: claudefs.wire.Activity
-	(*Outage)(nil),              // 135: claudefs.wire.Outage
-	(*Part)(nil),                // 136: claudefs.wire.Part
+	(*HostReport)(nil),          // 111: claudefs.wire.HostReport
+	(*RoundTrip)(nil),           // 112: claudefs.wire.RoundTrip
+	(*FailedDevice)(nil),        // 113: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),          // 114: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),         // 115: claudefs.wire.ReportShard
+	(*Check)(nil),               // 116: claudefs.wire.Check
+	(*Restripe)(nil),            // 117: claudefs.wire.Restripe
+	(*RestripeReply)(nil),       // 118: claudefs.wire.RestripeReply
+	(*CheckReply)(nil),          // 119: claudefs.wire.CheckReply
+	(*Raft)(nil),                // 120: claudefs.wire.Raft
+	(*Snapshot)(nil),            // 121: claudefs.wire.Snapshot
+	(*SnapshotReply)(nil),       // 122: claudefs.wire.SnapshotReply
+	(*ShardKey)(nil),            // 123: claudefs.wire.ShardKey
+	(*PutShard)(nil),            // 124: claudefs.wire.PutShard
+	(*GetShard)(nil),            // 125: claudefs.wire.GetShard
+	(*ShardRange)(nil),          // 126: claudefs.wire.ShardRange
+	(*GetShardReply)(nil),       // 127: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),        // 128: claudefs.wire.DeleteShards
+	(*ListShards)(nil),          // 129: claudefs.wire.ListShards
+	(*ShardInfo)(nil),           // 130: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil),     // 131: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),        // 132: claudefs.wire.SessionFault
+	(*FetchState)(nil),          // 133: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil),     // 134: claudefs.wire.ScheduleFailure
+	(*Mute)(nil),                // 135: claudefs.wire.Mute
+	(*Activity)(nil),            // 136: claudefs.wire.Activity
+	(*Outage)(nil),              // 137: claudefs.wire.Outage
+	(*Part)(nil),                // 138: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
@@ -13098,7 +13268,7 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	74,  // 97: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
 	87,  // 98: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
 	52,  // 99: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	134, // 100: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	136, // 100: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
 	94,  // 101: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
 	93,  // 102: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
 	95,  // 103: claudefs.wire.Heartbeat.mapped_files:type_name -> claudefs.wire.MappedFile
@@ -13122,13 +13292,13 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	19,  // 121: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
 	74,  // 122: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
 	99,  // 123: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	133, // 124: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
-	130, // 125: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	135, // 124: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
+	132, // 125: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
 	93,  // 126: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
 	95,  // 127: claudefs.wire.StatusReply.mapped_files:type_name -> claudefs.wire.MappedFile
-	135, // 128: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	137, // 128: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
 	14,  // 129: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
-	132, // 130: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	134, // 130: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
 	59,  // 131: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
 	58,  // 132: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
 	54,  // 133: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
@@ -13139,25 +13309,27 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	107, // 138: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
 	108, // 139: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
 	109, // 140: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	112, // 141: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	114, // 141: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
 	91,  // 142: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	111, // 143: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	136, // 144: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	121, // 145: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	18,  // 146: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	121, // 147: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	121, // 148: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	124, // 149: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
-	121, // 150: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	121, // 151: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	121, // 152: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	128, // 153: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	90,  // 154: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	155, // [155:155] is the sub-list for method output_type
-	155, // [155:155] is the sub-list for method input_type
-	155, // [155:155] is the sub-list for extension type_name
-	155, // [155:155] is the sub-list for extension extendee
-	0,   // [0:155] is the sub-list for field type_name
+	113, // 143: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	138, // 144: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	111, // 145: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
+	112, // 146: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
+	123, // 147: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	18,  // 148: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	123, // 149: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	123, // 150: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	126, // 151: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
+	123, // 152: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	123, // 153: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	123, // 154: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	130, // 155: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	90,  // 156: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	157, // [157:157] is the sub-list for method output_type
+	157, // [157:157] is the sub-list for method input_type
+	157, // [157:157] is the sub-list for extension type_name
+	157, // [157:157] is the sub-list for extension extendee
+	0,   // [0:157] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -13173,7 +13345,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   131,
+			NumMessages:   133,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -120,6 +120,14 @@ func (d device) Flush() error {
 	return d.wrap(d.disk.Flush())
 }
 
+// Health implements nvme.HealthReader. A device has a SMART log only after SetCriticalWarning.
+func (d device) Health() (nvme.Health, error) {
+	if bits, ok := d.disks.machine.warnings.Load(d.path); ok {
+		return nvme.Health{Critical: bits.(uint8)}, nil
+	}
+	return nvme.Health{}, cfs.E("health of "+d.path, cfs.Unsupported, nil)
+}
+
 // Gone reports whether PullDevice has disconnected the device.
 func (d device) Gone() bool {
 	m := d.disks.machine

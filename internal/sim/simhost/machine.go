@@ -32,6 +32,7 @@ type Machine struct {
 	attached  int // the number of devices so far, with the removed ones
 	unmount   func()
 	stalls    map[string]time.Duration // by device path, or Dir
+	warnings  sync.Map                 // nvme.Health.Critical by device path
 	syncsLeft int
 	atSync    func()
 }
@@ -80,6 +81,9 @@ func (m *Machine) ReturnDevice(path string, d *sim.Disk) {
 	defer m.mu.Unlock()
 	m.disks.devices[path] = d
 }
+
+// SetCriticalWarning sets the bits that the SMART log of a device reports.
+func (m *Machine) SetCriticalWarning(path string, bits uint8) { m.warnings.Store(path, bits) }
 
 // Device returns the disk at a path. A crash replaces it.
 func (m *Machine) Device(path string) *sim.Disk {
