@@ -22,7 +22,9 @@ const (
 
 	forceUnitAccess   = 1 << 30 // dword 12 of a write
 	datasetDeallocate = 1 << 2  // dword 11
-	datasetRangeBytes = 16
+	// datasetBytes is the buffer of a command, which has one range of 16 bytes. Some drives read the
+	// largest possible list whatever the command says, so Linux also passes this much.
+	datasetBytes = 4096
 
 	// maxCommandBlocks is what the count of a read or write holds, in logical blocks.
 	maxCommandBlocks = 1 << 16
@@ -258,16 +260,15 @@ func (d *passthrough) Discard(off, n int64) error {
 	}
 	b := d.take()
 	defer d.give(b)
-	// The number of ranges is small: commands take gigabytes. Their memory is made
-	// whole first, because it may not move once a command points into it.
+	// The memory is allocated first, because it must not move once a command points into it.
 	ranges := int((n + d.discard - 1) / d.discard)
-	if cap(b.ranges) < ranges*datasetRangeBytes {
-		b.ranges = make([]byte, ranges*datasetRangeBytes)
+	if cap(b.ranges) < ranges*datasetBytes {
+		b.ranges = make([]byte, ranges*datasetBytes)
 	}
 	for i := range ranges {
 		at := int64(i) * d.discard
 		size := min(n-at, d.discard)
-		p := b.ranges[i*datasetRangeBytes : (i+1)*datasetRangeBytes]
+		p := b.ranges[i*datasetBytes : (i+1)*datasetBytes]
 		clear(p)
 		binary.LittleEndian.PutUint32(p[4:], uint32(size>>d.shift))
 		binary.LittleEndian.PutUint64(p[8:], uint64(off+at)>>d.shift)

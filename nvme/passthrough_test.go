@@ -171,7 +171,7 @@ func (n *fakeNamespace) execute(cmd *iopath.Command) (int32, error) {
 			copy(at, cmd.P)
 		}
 	case opDataset:
-		if cmd.CDW10 != 0 || cmd.CDW11 != 1<<2 || len(cmd.P) != 16 {
+		if cmd.CDW10 != 0 || cmd.CDW11 != 1<<2 || len(cmd.P) != 4096 {
 			return 0x4002, nil
 		}
 		off := binary.LittleEndian.Uint64(cmd.P[8:]) * uint64(n.blockBytes)
