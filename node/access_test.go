@@ -170,6 +170,7 @@ const accessTable = `
 	wire trace              ----AS--
 	wire monitor            ----AS--
 	wire space              ----AS--
+	wire bench              ----AS--
 	wire raft               -----S--
 	wire snapshot           -----S--
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/node/internal/bench"
 	"github.com/claudefs/claudefs/store"
 	"github.com/claudefs/claudefs/wire"
 )
@@ -14,6 +15,7 @@ type dispatch struct {
 	node  *Node
 	store *store.Store
 	raft  *replica
+	bench *bench.Server
 	delay func() time.Duration // Config.ReadDelay
 	done  shardOps
 }
@@ -53,6 +55,8 @@ func (d *dispatch) route(ctx context.Context, r *wire.Request) (wire.Response, e
 		return d.node.slow(r)
 	case wire.OpInspect:
 		return wire.Response{Body: d.node.inspect()}, nil
+	case wire.OpBench:
+		return d.bench.Serve(ctx, r)
 	case wire.OpEnrol:
 		return d.node.enrol(ctx, r)
 	case wire.OpAdmin:

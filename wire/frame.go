@@ -71,6 +71,7 @@ const (
 	OpFetchState // FetchState, Snapshot with payload
 	OpMonitor    // Monitor, MonitorReply
 	OpSpace      // Space, SpaceReply
+	OpBench      // Bench, BenchReply or a payload
 	opEnd
 )
 
@@ -83,7 +84,7 @@ var opNames = [opEnd]string{
 	OpWatch: "watch", OpWaitLock: "wait_lock", OpTop: "top", OpEnrol: "enrol",
 	OpTrace: "trace", OpSlow: "slow", OpGateways: "gateways", OpAccessKeys: "access_keys",
 	OpBackup: "backup", OpVolumes: "volumes", OpKeys: "keys", OpReplication: "replication",
-	OpRestripe: "restripe", OpFetchState: "fetch_state", OpMonitor: "monitor", OpSpace: "space",
+	OpRestripe: "restripe", OpFetchState: "fetch_state", OpMonitor: "monitor", OpSpace: "space", OpBench: "bench",
 }
 
 // String is the operation's name in errors and metric labels.

@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/admin/fsck"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/admincmd"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/bench"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/doctor"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/filebackup"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
@@ -39,6 +40,7 @@ func TestGolden(t *testing.T) {
 			"admin backup list":       object{"backups": []admin.Backup{}},
 			"admin backup remove":     text,
 			"admin backup verify":     admincmd.VerifiedBackup{},
+			"admin bench":             bench.Result{},
 			"admin bundle":            object{"path": "", "files": 0, "missing": []string{}},
 			"admin devices":           object{"devices": []admin.Device{}},
 			"admin enrol":             enrolled,

@@ -49,7 +49,7 @@ func newCommand(config admin.Config) *cobra.Command {
 		}
 		cmd.AddCommand(commands...)
 	}
-	group("Check the cluster", f.statusCommand(), f.healthCommand(), f.eventsCommand(), f.spaceCommand(), f.forgetCommand(), f.bundleCommand())
+	group("Check the cluster", f.statusCommand(), f.healthCommand(), f.eventsCommand(), f.spaceCommand(), f.benchCommand(), f.forgetCommand(), f.bundleCommand())
 	group("Find and control busy clients", f.topCommand(), f.traceCommand(), f.sessionsCommand("sessions"), f.sessionCommand(), f.limitCommand())
 	group("Manage servers and devices", f.nodesCommand("nodes"), f.nodeCommand(), f.devicesCommand("devices"), f.deviceCommand(),
 		f.voterCommand(), f.groupsCommand(), f.jobCommand(), f.upgradeCommand())
