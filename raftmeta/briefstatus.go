@@ -26,8 +26,9 @@ func (n *Node) serveStatus(r *wire.Request) (wire.Response, error) {
 		status.MappedFiles = redactMappedFiles(status.MappedFiles, r.Peer)
 	}
 	seesHealth := func(role cfs.Role) bool { return seesAllFiles(role) || role == cfs.RoleMonitor }
-	if len(status.Mutes) > 0 && auth.CheckRole(n.Map(), r.Peer, "status", seesHealth) != nil {
-		status.Mutes = nil
+	if len(status.Mutes)+len(status.GrantFaults)+len(status.EndingTokens) > 0 && auth.CheckRole(n.Map(), r.Peer, "status", seesHealth) != nil {
+		status.Mutes, status.EndingTokens = nil, nil
+		status.GrantFaults, status.GrantFaultCount = nil, 0
 	}
 	return wire.Response{Body: status}, nil
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/identity"
 	"github.com/claudefs/claudefs/pki"
+	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 func (w *teams) token(ctx context.Context, ttl time.Duration, opt admin.TokenOptions) string {
@@ -118,6 +120,16 @@ func TestStatusWarnsBeforeAFleetTokenEnds(t *testing.T) {
 		for _, want := range [][]string{nil, {`("pool") has 1 use left`}, {"is used up"}} {
 			w.enrolled(ctx, token)
 			w.wantWarnings("token", want...)
+		}
+		host, err := w.Enrol(ctx, cfs.RoleClient)
+		w.must(err)
+		pool := wire.NewPool(wire.DialConfig{Hello: wire.Identity{Admin: true}, TLS: host.TLS, Network: host.Network()}, 1)
+		defer pool.Close()
+		for _, addr := range w.Addrs {
+			status := &wirepb.StatusReply{}
+			if _, err := pool.Call(ctx, addr, wire.OpStatus, &wirepb.StatusRequest{}, nil, status, nil); err != nil || len(status.EndingTokens) > 0 {
+				w.violated("a client sees the tokens %v, error %v", status.EndingTokens, err)
+			}
 		}
 		w.token(ctx, time.Hour, opt)
 		w.wantWarnings("token", "is used up")
