@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"os/user"
 	"slices"
@@ -46,7 +47,7 @@ func (f *apiTokenFlags) create(r *mgmtRun, name string) (mgmt.Token, error) {
 	case f.ttl <= 0:
 		return t, cli.Usage("--ttl", "want a positive duration")
 	}
-	uid, gids, err := lookUpUser(cmp.Or(f.user, owner))
+	uid, gids, err := lookUpUser(r.ctx, cmp.Or(f.user, owner))
 	if err != nil {
 		return t, err
 	}
@@ -64,7 +65,15 @@ func (f *apiTokenFlags) create(r *mgmtRun, name string) (mgmt.Token, error) {
 }
 
 // lookUpUser returns the ID and the groups of a user, who may be given by number and be unknown.
-func lookUpUser(text string) (uid uint32, gids []string, err error) {
+func lookUpUser(ctx context.Context, text string) (uid uint32, gids []string, err error) {
+	if entry := strings.Split(cli.Getent(ctx, "passwd", text), ":"); len(entry) > 3 && (entry[0] == text || entry[2] == text) {
+		others := strings.Fields(strings.TrimPrefix(cli.Getent(ctx, "initgroups", entry[0]), entry[0]))
+		if len(others) == 0 { // musl's getent lacks that database.
+			others, _ = (&user.User{Username: entry[0], Gid: entry[3]}).GroupIds()
+		}
+		return credentials(entry[2], entry[3], others)
+	}
+	// A container may have no getent.
 	u, err := user.Lookup(text)
 	if _, numErr := strconv.ParseUint(text, 10, 32); numErr == nil {
 		if u, err = user.LookupId(text); err != nil {
@@ -74,9 +83,14 @@ func lookUpUser(text string) (uid uint32, gids []string, err error) {
 	if err != nil {
 		return 0, nil, cli.Usage("--uid", "invalid user %q: want a number, or a name that this machine knows", text)
 	}
-	id, err := strconv.ParseUint(u.Uid, 10, 32)
 	others, _ := u.GroupIds() // An unknown user has no others.
-	return uint32(id), slices.Insert(slices.DeleteFunc(others, func(g string) bool { return g == u.Gid }), 0, u.Gid), err
+	return credentials(u.Uid, u.Gid, others)
+}
+
+// credentials parses a user ID, and puts the primary group before the others.
+func credentials(uid, primary string, others []string) (uint32, []string, error) {
+	id, err := strconv.ParseUint(uid, 10, 32)
+	return uint32(id), slices.Insert(slices.DeleteFunc(others, func(g string) bool { return g == primary }), 0, primary), err
 }
 
 func loginCommand() *cobra.Command {

@@ -23,14 +23,19 @@ func OwnerID(ctx context.Context, kind cfs.OwnerKind, text string) (uint32, erro
 	return uint32(id), nil
 }
 
-// lookUpOwner returns the ID of a name, or "". A static binary needs getent(1) for LDAP.
+// Getent returns an entry of a system database, or "". A static binary needs getent(1) for LDAP.
+func Getent(ctx context.Context, database, key string) string {
+	out, _ := exec.CommandContext(ctx, "getent", "--", database, key).Output()
+	return string(out)
+}
+
+// lookUpOwner returns the ID of a name, or "".
 func lookUpOwner(ctx context.Context, kind cfs.OwnerKind, name string) string {
 	database := "group"
 	if kind == cfs.OwnerUser {
 		database = "passwd"
 	}
-	out, _ := exec.CommandContext(ctx, "getent", "--", database, name).Output()
-	if fields := strings.Split(string(out), ":"); len(fields) > 2 && fields[0] == name {
+	if fields := strings.Split(Getent(ctx, database, name), ":"); len(fields) > 2 && fields[0] == name {
 		return fields[2]
 	}
 	return ""
