@@ -82,6 +82,11 @@ pack() {
   echo "created archive: $root/dist/$name.tar.gz"
 }
 
+# needed PREFIX prints the newest symbol version with that prefix that cfs-query requires.
+needed() {
+  LC_ALL=C readelf --version-info bin/cfs-query | sed -nE "s/.*Name: $1_([0-9.]+) .*/\1/p" | sort -V | tail -n 1
+}
+
 # pack_samba writes the deb of the Samba module. Its version includes Samba's, so that a rebuild for a
 # newer Samba is an upgrade.
 pack_samba() {
@@ -115,7 +120,7 @@ for arch; do
   if hack/build-query.sh -trimpath; then
     install -D -t "$work/claudefs-query_${VERSION}_linux_$arch/bin" bin/cfs-query
     CGO_ENABLED=1 add_licenses claudefs-query "$arch"
-    pack claudefs-query "$arch" nfpm-query.yaml
+    GLIBC=$(needed GLIBC) GLIBCXX=$(needed GLIBCXX) GCC=$(g++ -dumpversion) pack claudefs-query "$arch" nfpm-query.yaml
   elif (($? != 3)); then
     exit 1
   fi

@@ -14,8 +14,8 @@ description: |
   Contains cfs-query, which runs the queries and reports of "cfs mgmt" with
   DuckDB. The manual page is cfs-query(8), in the package claudefs.
 overrides:
-  deb: {depends: [claudefs, libc6, libstdc++6]}
-  rpm: {depends: [claudefs, glibc, libstdc++]}
+  deb: {depends: [claudefs, "libc6 (>= ${GLIBC})", "libstdc++6 (>= ${GCC})"]}
+  rpm: {depends: [claudefs, "glibc >= ${GLIBC}", "libstdc++.so.6(GLIBCXX_${GLIBCXX})(64bit)"]}
 contents:
   - {src: bin/cfs-query, dst: /usr/bin/cfs-query}
   - {src: share/doc/claudefs-query, dst: /usr/share/doc/claudefs-query, type: tree}
