@@ -59,6 +59,12 @@ func TestBackgroundMountDetachesOnce(t *testing.T) {
 	if session, err := unix.Getsid(pid); session != pid {
 		t.Errorf("daemon %d is in session %d (%v)", pid, session, err)
 	}
+	// The daemon may lower its score only if this process's other children may.
+	script := `grep -e - /proc/self/oom_score_adj || { echo -999 >/proc/$$/oom_score_adj; cat /proc/$$/oom_score_adj; }`
+	want, _ := exec.Command("sh", "-c", script).Output()
+	if got, err := os.ReadFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid)); err != nil || string(got) != string(want) {
+		t.Errorf("the OOM score is %q (%v), want %q", got, err, want)
+	}
 	for options, want := range map[string]string{
 		"bg": fmt.Sprintf("process %d is already waiting", pid), "bg,fg,timeout=50ms": "cfs mount: ",
 	} {

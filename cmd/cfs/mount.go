@@ -277,6 +277,7 @@ func (f *mountFlags) run(cmd *cobra.Command, fl *pflag.FlagSet, point string) (e
 // serve prepares this process, and serves the mount from it.
 func (f *mountFlags) serve(ctx context.Context, fl *pflag.FlagSet, point string, log *slog.Logger, rep *reporter) error {
 	tuneRuntime(&f.Windows)
+	lowerOOMScore(log)
 	go sysmon.Relax(ctx, log)
 	cfg := f.Config
 	cfg.Mountpoint, cfg.Logger, cfg.RequestBytes = point, log, requestBytes()
