@@ -24,7 +24,8 @@ func newDoctorCmd() *cobra.Command {
 devices, SIMD and huge pages. With MOUNTPOINT, or any readable directory below it, also shows
 which ones that mount uses. Says how to turn on each missing one.
 
-Needs no root and changes nothing. A missing fast path does not affect the exit status.`,
+Changes nothing. Only root can ask the kernel for its FUSE features; others see them as unknown.
+A missing fast path does not affect the exit status.`,
 		Example: "  cfs doctor\n  cfs doctor /mnt/cfs --json",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -6,11 +6,13 @@ import (
 	"strings"
 	"testing"
 
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"github.com/klauspost/cpuid/v2"
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/internal/cachectl"
 	"github.com/claudefs/claudefs/internal/mountctl"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func cpuWith(has ...cpuid.FeatureID) func(...cpuid.FeatureID) bool {
@@ -22,7 +24,7 @@ func cpuWith(has ...cpuid.FeatureID) func(...cpuid.FeatureID) bool {
 func fastHost() host {
 	return host{
 		kernel: "7.0.1-generic", fuseLoaded: true, fuseURing: "Y", hugePages: "always [madvise] never",
-		memlockBytes: unix.RLIM_INFINITY, supports: cpuWith(cpuid.SSSE3, cpuid.AVX2),
+		fuseOffers: ^uint64(0), memlockBytes: unix.RLIM_INFINITY, supports: cpuWith(cpuid.SSSE3, cpuid.AVX2),
 	}
 }
 
@@ -53,9 +55,11 @@ func TestHostChecks(t *testing.T) {
 		{func(h *host) { h.fuseLoaded, h.fuseURing = false, "" }, "fuse-io-uring=unknown", "modprobe"},
 		{func(h *host) { h.fuseURing = "N" }, "fuse-io-uring=off", "echo Y"},
 		{func(h *host) { h.kernel, h.fuseURing = "6.9.0", "" }, "fuse-io-uring=off", "6.14"},
-		{func(h *host) { h.kernel = "6.8.12" }, "passthrough=off", "6.9"},
-		{func(h *host) { h.kernel = "5.15.0" }, "passthrough=off", "6.9"},
-		{func(h *host) { h.kernel = "" }, "passthrough=unknown", "6.9"},
+		{func(h *host) { h.kernel = "5.14.0" }, "", "the kernel offers it"}, // backports
+		{func(h *host) { h.fuseOffers = gofuse.CAP_DIRECT_IO_ALLOW_MMAP }, "passthrough=off idmap=off", "6.9"},
+		{func(h *host) { h.fuseErr = unix.EPERM }, "passthrough=unknown stream=unknown idmap=unknown", "as root"},
+		{func(h *host) { h.hasUpdatedb, h.updatedbConfig = true, `PRUNEFS = "nfs FUSE.CFS"` }, "", "PRUNEFS has"},
+		{func(h *host) { h.hasUpdatedb, h.updatedbConfig = true, "# PRUNEFS=\"fuse.cfs\"\nPRUNEFS=\"fuse\"" }, "updatedb-pruning=off", "add fuse.cfs"},
 		{func(h *host) { h.ringErr = unix.EPERM }, noRing, "io_uring_disabled"},
 		{func(h *host) { h.ringErr = unix.ENOSYS }, noRing, "CONFIG_IO_URING"},
 		{func(h *host) { h.ringErr = unix.ENOMEM }, noRing, "ulimit"},
@@ -84,7 +88,7 @@ func TestMountChecks(t *testing.T) {
 		{func(m *mount, _ *host) { m.flags &^= mountctl.PassesWrites }, "write-passthrough=off", "--write-passthrough"},
 		{func(m *mount, _ *host) { m.cache.State = cachectl.NoCache }, noPassthrough, "--cache-dir DIR"},
 		{func(m *mount, _ *host) { m.cache.State = cachectl.Disabled }, noPassthrough, "overlayfs"},
-		{func(m *mount, h *host) { m.cache.State, h.kernel = cachectl.Disabled, "6.1.0" }, noPassthrough, "6.9"},
+		{func(m *mount, h *host) { m.cache.State, h.fuseOffers = cachectl.Disabled, 0 }, noPassthrough, "6.9"},
 		{func(m *mount, _ *host) { m.flags = mountctl.PinsFiles }, "fuse-io-uring=unknown write-passthrough=unknown", "too old"},
 		{func(m *mount, _ *host) { m.flags, m.cache = 0, nil }, "fuse-io-uring=unknown passthrough=unknown write-passthrough=unknown", "too old"},
 		{func(m *mount, _ *host) { m.readAhead = "128" }, "readahead=off", "echo"},
@@ -94,5 +98,15 @@ func TestMountChecks(t *testing.T) {
 		m := mount{flags: mountctl.ReportsFastPaths | mountctl.UsesURing | mountctl.PassesWrites, cache: &cachectl.Reply{}, readAhead: "8192"}
 		tc.change(&m, &h)
 		requireChecks(t, m.checks(h), tc.missing, tc.text)
+	}
+}
+
+func TestProbeFUSE(t *testing.T) {
+	testkit.NeedRoot(t)
+	testkit.NeedFUSE(t)
+	const always = gofuse.CAP_ASYNC_READ | gofuse.CAP_POSIX_ACL | gofuse.CAP_MAX_PAGES
+	offers, err := probeFUSE()
+	if err != nil || offers&always != always || (offers&gofuse.CAP_INIT_EXT != 0) != (offers>>32 != 0) {
+		t.Errorf("got %#x, error %v", offers, err)
 	}
 }

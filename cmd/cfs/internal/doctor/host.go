@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"strings"
 
 	"github.com/klauspost/cpuid/v2"
@@ -22,14 +23,18 @@ const (
 
 // host holds the facts about this machine, as this process sees it.
 type host struct {
-	kernel       string
-	checksum     string // see ec.ChecksumKernel
-	fuseLoaded   bool
-	fuseURing    string // the content of fuseURingSetting
-	hugePages    string // the content of hugePageSetting
-	ringErr      error  // from setting up an io_uring
-	memlockBytes uint64
-	supports     func(...cpuid.FeatureID) bool
+	kernel         string
+	checksum       string // see ec.ChecksumKernel
+	fuseLoaded     bool
+	fuseURing      string // the content of fuseURingSetting
+	fuseOffers     uint64 // see probeFUSE
+	fuseErr        error
+	hasUpdatedb    bool
+	updatedbConfig string
+	hugePages      string // the content of hugePageSetting
+	ringErr        error  // from setting up an io_uring
+	memlockBytes   uint64
+	supports       func(...cpuid.FeatureID) bool
 }
 
 func probeHost() host {
@@ -43,6 +48,13 @@ func probeHost() host {
 		memlockBytes: memlockLimit(),
 		supports:     cpuid.CPU.Supports,
 	}
+	h.fuseErr = errNoModule
+	if h.fuseLoaded { // The probe would load it.
+		h.fuseOffers, h.fuseErr = probeFUSE()
+	}
+	_, err = exec.LookPath("updatedb")
+	h.updatedbConfig = readSetting(updatedbConfig)
+	h.hasUpdatedb = err == nil || h.updatedbConfig != ""
 	ring, err := iopath.NewRing(iopath.RingConfig{Entries: 1})
 	if err == nil {
 		err = ring.Close()
@@ -68,7 +80,10 @@ func memlockLimit() uint64 {
 }
 
 func (h host) checks() []Check {
-	return []Check{h.checkFUSEURing(), h.checkPassthrough(), h.checkEngine(), h.checkBuffers(), h.checkErasureSIMD(), h.checkChecksumSIMD(), h.checkHugePages()}
+	return []Check{
+		h.checkFUSEURing(), h.checkPassthrough(), h.checkEngine(), h.checkBuffers(), h.checkErasureSIMD(), h.checkChecksumSIMD(), h.checkHugePages(),
+		h.checkStream(), h.checkIDMap(), h.checkUpdatedb(),
+	}
 }
 
 func (h host) checkFUSEURing() Check {
@@ -84,19 +99,6 @@ func (h host) checkFUSEURing() Check {
 		return Check{name, off, "disabled in the fuse module", "mount as root, or have root run: echo Y > " + fuseURingSetting}
 	}
 	return Check{name, on, "enabled in the fuse module", ""}
-}
-
-// checkPassthrough goes by the kernel's version, because only a mount by root can probe for it.
-func (h host) checkPassthrough() Check {
-	const name, advice = "passthrough", "use Linux 6.9 or later, with CONFIG_FUSE_PASSTHROUGH"
-	var major, minor int
-	if _, err := fmt.Sscanf(h.kernel, "%d.%d", &major, &minor); err != nil {
-		return Check{name, unknown, "cannot read the kernel's version", advice}
-	}
-	if major < 6 || major == 6 && minor < 9 {
-		return Check{name, off, "the kernel is too old", advice}
-	}
-	return Check{name, on, "the kernel is recent enough; a mount needs root and --cache-dir", ""}
 }
 
 func (h host) checkEngine() Check {

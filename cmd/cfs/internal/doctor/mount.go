@@ -122,7 +122,10 @@ func (m mount) checkTransport(h host) Check {
 
 func (m mount) checkPassthrough(h host) Check {
 	const name = "passthrough"
-	hostAdvice := h.checkPassthrough().Advice
+	hostAdvice := ""
+	if c := h.checkPassthrough(); c.State == off {
+		hostAdvice = c.Advice
+	}
 	switch {
 	case m.cache == nil:
 		return Check{name, unknown, oldDaemon, oldDaemonAdvice}
