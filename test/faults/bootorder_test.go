@@ -130,13 +130,13 @@ func (r *machineRoom) mount() {
 	if err != nil {
 		r.t.Fatalf("mount: %v: %s", err, warning)
 	}
-	if !r.namesUp.Load() {
-		harness.WantText(r.t, warning, "lookup storage-")
-	}
 	if m := regexp.MustCompile(`process (\d+)`).FindStringSubmatch(warning); m != nil {
 		pid, _ := strconv.Atoi(m[1])
 		daemon, _ := os.FindProcess(pid)
 		r.t.Cleanup(func() { _ = daemon.Kill() }) // It has exited unless the test failed.
+	}
+	if !r.namesUp.Load() {
+		harness.WantText(r.t, warning, "lookup storage-")
 	}
 }
 
