@@ -3,11 +3,13 @@
 package main
 
 import (
+	"log"
 	"os"
 
 	"github.com/spf13/cobra"
 
 	"github.com/claudefs/claudefs/cmd/cfs/internal/admincmd"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/restic"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/cmd/internal/servercmd"
 	"github.com/claudefs/claudefs/fuse"
@@ -18,6 +20,11 @@ const programName = "cfs"
 
 func main() {
 	if fuse.RunHelper() {
+		return
+	}
+	if ran, err := restic.RunMountHelper(); err != nil {
+		log.Fatal(err)
+	} else if ran {
 		return
 	}
 	if helper := newHelper(os.Args[0]); helper != nil {

@@ -22,7 +22,7 @@ var table = []Check{
 	{Code: DataLost, Severity: Critical, Procedure: "recover.md#lost-files",
 		Summary: "Files have lost data.",
 		Action: `If a lost drive can return, bring it back, and the data returns too. Otherwise replace each with "cfs admin device replace DEVICE PATH", ` +
-			`and run "cfs admin lost > FILE". Then delete the files, or run "cfs backup restore REPOSITORY latest --to / --files-from FILE --overwrite".`},
+			`and run "cfs backup restore REPOSITORY latest --lost". Without a backup, delete the files that "cfs admin lost" lists.`},
 	{Code: DataUnreadable, Severity: Critical, alert: "ClaudeFSDataUnreadable", Procedure: "recover.md",
 		Summary: "Too many devices are unavailable.",
 		Action:  "Bring back the nodes and devices that are down. Do not remove or format them: they hold data that is needed."},

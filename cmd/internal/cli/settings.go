@@ -34,6 +34,7 @@ var ownScopeOnly = []string{
 	"yes", "force", "release-reclaim", "after", "perf.fill.format", "dev.down.all",
 	"admin.fsck.wait", "admin.fsck.checkpoint", "admin.scrub.device", "server.token",
 	"accept-clock", "admin.replication.status.wait", "backup.restore.overwrite", "backup.restore.to",
+	"backup.restore.lost", "backup.restore.changed",
 	"admin.replication.pair.token", "admin.replication.pair.read-only", "admin.replication.pair.replace",
 }
 

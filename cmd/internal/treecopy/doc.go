@@ -14,4 +14,6 @@
 // without a name and others under a temporary one. It then fills them and publishes each under its
 // name. A name appears only with its data and its permissions, so an interrupted job can be run
 // again.
+//
+// A Repairer restores lost files from data outside the cluster, for "cfs backup restore --lost".
 package treecopy

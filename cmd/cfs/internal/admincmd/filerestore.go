@@ -50,17 +50,21 @@ func (f *fileBackupFlags) restore() (cmd *cobra.Command) {
 	var to, filesFrom string
 	var opt filebackup.RestoreOptions
 	var settings settingsFlags
-	cmd = f.jobCommand("restore REPOSITORY BACKUP --to PATH", "copy a backup into a cluster", 0, func(r *adminRun, job *filebackup.Job) error {
-		dir, err := r.clusterPath(to)
-		if err != nil {
-			return err
-		}
+	var lost, changed bool
+	cmd = f.jobCommand("restore REPOSITORY BACKUP {--to PATH | --lost}", "copy a backup into a cluster, or restore lost files", 0, func(r *adminRun, job *filebackup.Job) error {
 		if cmd.Flags().Changed("files-from") {
 			paths, err := readPathList(filesFrom, cmd.InOrStdin())
 			if err != nil {
 				return err
 			}
 			opt.Include = append(opt.Include, paths...)
+		}
+		if lost {
+			return r.restoreLost(job, filebackup.LostOptions{Include: opt.Include, Changed: changed, NoLock: opt.NoLock})
+		}
+		dir, err := r.clusterPath(to)
+		if err != nil {
+			return err
 		}
 		opt.NoSettings, opt.Schedules = settings.none, settings.schedules
 		result, err := job.Restore(r.ctx, r.args[1], dir, opt)
@@ -76,15 +80,27 @@ or "latest" if all backups are of one directory and cluster.
 or relative to the directory that was backed up. These are not patterns. The destination may then
 have files, which stay unless you pass --overwrite. The list has one path on each line, or ends each
 with NUL. Lines that start with # are comments, and a path in double quotes may contain escapes
-such as \n and \xff.` + settingsHelp + pathHelp + repositoryHelp
+such as \n and \xff.` + lostRestoreHelp + settingsHelp + pathHelp + repositoryHelp
 	fl := cmd.Flags()
 	fl.StringVar(&to, "to", "", "the `PATH` that takes the place of the directory that was backed up")
 	fl.StringArrayVar(&opt.Include, "include", nil, "restore only the file or directory `PATH`; can be repeated")
 	fl.StringVar(&filesFrom, "files-from", "", "restore only the paths listed in `FILE`, or - for standard input")
 	fl.BoolVar(&opt.Overwrite, "overwrite", false, "restore into a directory that is not empty, and replace the files that differ")
 	fl.BoolVar(&opt.NoLock, "no-lock", false, noLockHelp)
+	fl.BoolVar(&lost, "lost", false, "restore the lost files at their own paths, and nothing else")
+	fl.BoolVar(&changed, "changed", false, "with --lost, also restore files that have changed since the backup, and save their readable data")
 	settings.add(cmd)
-	_ = cmd.MarkFlagRequired("to") // It fails only for an unknown flag.
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		switch {
+		case lost && (fl.Changed("to") || opt.Overwrite || settings.schedules):
+			return cli.Usage("--lost", "it restores files at their own paths, and cannot be combined with --to, --overwrite or --schedules")
+		case changed && !lost:
+			return cli.Usage("--changed", "it requires --lost")
+		case !lost && !fl.Changed("to"):
+			return cli.Usage("--to", "required, unless you pass --lost")
+		}
+		return nil
+	}
 	return cmd
 }
 

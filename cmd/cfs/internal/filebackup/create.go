@@ -158,6 +158,7 @@ func (c *creation) upload(ctx context.Context, settings []byte, earlier []Backup
 		return Backup{}, err
 	}
 	src.Host, src.Tags = c.client.ClusterID(), append(src.Tags, seriesTags(identity.String(), c.path)...)
+	src.Tags = append(src.Tags, fmt.Sprint(indexPrefix, snapshot.ID))
 	src.Parent = parent(earlier, Backup{Identity: identity.String(), Path: c.path})
 	s := restic.Snapshot{Time: snapshot.Created, Host: src.Host, Tags: src.Tags}
 	// Each snapshot has its own inode numbers, so restic would read every file again. Its flag

@@ -17,6 +17,9 @@
 // Restore lets restic write only where nothing can be lost: into an empty destination, or into a
 // staging directory that package treecopy then copies by reference.
 //
+// RestoreLost matches the cluster's lost files with the listing of a backup, by inode number or
+// else by path. It replaces only the lost extents of an unchanged file.
+//
 // A series is the backups of one directory of one cluster identity. Tags name the series, and
 // retention applies within it.
 package filebackup

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -110,7 +111,7 @@ func (r *run) close(ctx context.Context) error {
 
 // removeRunDir is not recursive, because the cluster may still be mounted in the directory.
 func removeRunDir(dir string) error {
-	for _, name := range []string{settingsName, omittedName, patternsName, filesName, ""} {
+	for _, name := range slices.Concat(restic.HelperNames, []string{settingsName, omittedName, patternsName, filesName, ""}) {
 		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
@@ -143,7 +144,7 @@ func (r *run) withMount(opt fuse.Options, f func() error) error {
 func removeDeadMounts() error {
 	mounts, err := mountinfo.Read()
 	for _, m := range mounts {
-		if !m.IsClaudeFS() || m.Source != mountSource || !errors.Is(syscall.Statfs(m.Point, new(syscall.Statfs_t)), syscall.ENOTCONN) {
+		if m.Source != mountSource || !errors.Is(syscall.Statfs(m.Point, new(syscall.Statfs_t)), syscall.ENOTCONN) {
 			continue
 		}
 		dir := filepath.Dir(m.Point)

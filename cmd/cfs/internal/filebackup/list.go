@@ -26,6 +26,8 @@ const (
 	checkedTag    = "checked"
 	// omittedPrefix marks a backup that has the file omittedName. The number of skipped files follows.
 	omittedPrefix = "skipped="
+	// indexPrefix precedes the log index of the cluster's snapshot. Release 0.4.0 did not record it.
+	indexPrefix = "index="
 )
 
 // Backup describes a backup.
@@ -49,6 +51,7 @@ type Backup struct {
 	started    time.Time // by the clock and in the zone of the machine that ran restic
 	original   string    // the ID before a change of tags, or empty
 	hasOmitted bool      // the backup has the file omittedName
+	logIndex   uint64    // the backup has all writes up to this one; 0 if it is unknown
 	otherTags  string    // that a user has added
 }
 
@@ -74,6 +77,8 @@ func newBackup(s restic.Snapshot) Backup {
 			b.Path = cmp.Or(dir, text)
 		} else if count, err := strconv.ParseUint(strings.TrimPrefix(tag, omittedPrefix), 10, 64); err == nil && strings.HasPrefix(tag, omittedPrefix) {
 			b.SkippedFiles, b.hasOmitted = count, true
+		} else if index, err := strconv.ParseUint(strings.TrimPrefix(tag, indexPrefix), 10, 64); err == nil && strings.HasPrefix(tag, indexPrefix) {
+			b.logIndex = index
 		} else if tag == checkedTag {
 			b.Checked = b.Complete
 		} else if tag != productTag && tag != incompleteTag {

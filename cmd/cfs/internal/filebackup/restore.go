@@ -38,6 +38,8 @@ type Restored struct {
 	Copied *treecopy.Result `json:"copied,omitempty"`
 	// Missing counts the included paths that the backup lacks. NotRestored names them.
 	Missing int `json:"missing"`
+	// Lost is set by RestoreLost. Backup is then the newest one that it has searched.
+	Lost *LostReport `json:"lost,omitempty"`
 }
 
 // restoration is one run of Restore.

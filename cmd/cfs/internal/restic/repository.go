@@ -260,7 +260,7 @@ func (r *Repository) HasFiles(ctx context.Context, id string, paths []string) ([
 	}
 	has := make([]bool, len(paths))
 	for i, path := range paths {
-		has[i] = found[string([]rune(path))] // As in JSON, each invalid byte becomes U+FFFD.
+		has[i] = found[JSONName(path)]
 	}
 	return has, nil
 }
