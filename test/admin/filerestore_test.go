@@ -88,9 +88,7 @@ func TestFileBackupOverwriteHarmsNothing(t *testing.T) {
 	harness.Shell(t, m.Point, "echo newer >edited; rm one symlink projects/large; echo file >symlink; rmdir empty; echo file >empty; echo x >extra")
 	const describe = "cat edited symlink empty extra; ls"
 	before := harness.Shell(t, m.Point, describe)
-	damaged := t.TempDir()
-	harness.Shell(t, damaged, fmt.Sprintf(`cp -a %q/. .; shred -fx -n1 "$(ls -S data/*/* | head -1)"`, repo))
-	cli.fails("is unchanged", "restore", damaged, "latest", "--to", "/", "--overwrite")
+	cli.on("restore", fmt.Sprintf(`%q "$@"; exit 1`, *resticFlag)).fails("is unchanged", restore...)
 	wantNoStaging(t, m.Point)
 	cli.on("restore", fmt.Sprintf(`%q "$@"; kill -9 $PPID; exit`, *resticFlag)).fails("killed", restore...)
 	if after := harness.Shell(t, m.Point, describe); after != before {
@@ -110,6 +108,23 @@ func TestFileBackupOverwriteHarmsNothing(t *testing.T) {
 	if strings.Join(strings.Fields(diff), " ") != "*deleting extra" {
 		t.Errorf("want only the extra file to differ:\n%s", diff)
 	}
+}
+
+func TestFileBackupRestoreGoesOnAfterDamagedFile(t *testing.T) {
+	needRestic(t)
+	c, repo := harness.Start(t, oneServer), t.TempDir()
+	m, cli := harness.Mount(t, c, "mnt"), backupCLI{t, c, *resticFlag}
+	harness.Shell(t, m.Point, "head -c 4M /dev/urandom >damaged; ln damaged link")
+	cli.ok(nil, "create", "/", repo)
+	harness.Shell(t, m.Point, "echo old >sound")
+	cli.ok(nil, "create", "/", repo)
+	harness.Shell(t, repo, `shred -fx -n1 "$(ls -S data/*/* | head -1)"`)
+	harness.Shell(t, m.Point, "echo new >damaged; echo new >sound")
+
+	stdout, stderr, err := cli.run("restore", repo, "latest", "--json=false", "--to", "/", "--overwrite")
+	harness.WantText(t, fmt.Sprint(stdout, stderr, err), `Not restored: "/damaged"`, "could not restore some files", "exit status 1")
+	harness.WantText(t, harness.Shell(t, m.Point, "echo $(cat damaged link sound)"), "new new old")
+	wantNoStaging(t, m.Point)
 }
 
 // checkRestoredSettings checks the rule for settings. save records /p, and restore restores it.

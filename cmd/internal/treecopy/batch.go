@@ -18,13 +18,18 @@ const maxCommandBytes = 768 << 10
 // step is a series of operations that take effect together.
 type step struct {
 	path string // for errors
-	ops  []cfs.Op
-	done func(cfs.Ino) // if set, it gets the inode in the result of the last operation
+	// entry, if set, is the name that the step is for. The step is dropped once that has failed.
+	entry *entry
+	ops   []cfs.Op
+	done  func(cfs.Ino) // if set, it gets the inode in the result of the last operation
 }
 
 // batch packs steps into commands. After an error, it drops further steps until flush returns it.
 type batch struct {
-	s                   *session
+	s *session
+	// tolerate, if set, reports whether the batch goes on after the refusal of an entry's step.
+	tolerate func(*entry, error) bool
+
 	steps               []step
 	ops, extents, bytes int
 	err                 error
@@ -34,7 +39,7 @@ type batch struct {
 // more than maxCommandOps operations is split.
 func (b *batch) add(ctx context.Context, s step) {
 	for ; len(s.ops) > maxCommandOps; s.ops = s.ops[maxCommandOps:] {
-		b.add(ctx, step{path: s.path, ops: s.ops[:maxCommandOps]})
+		b.add(ctx, step{path: s.path, entry: s.entry, ops: s.ops[:maxCommandOps]})
 	}
 	extents, bytes := 0, 0
 	for i := range s.ops {
@@ -54,14 +59,15 @@ func (b *batch) add(ctx context.Context, s step) {
 	}
 }
 
-// flush commits the steps up to the first that fails, and empties the batch.
+// flush commits the steps up to the first whose failure is not tolerated, and empties the batch.
 func (b *batch) flush(ctx context.Context) error {
 	steps, err := b.steps, b.err
-	*b = batch{s: b.s}
+	*b = batch{s: b.s, tolerate: b.tolerate}
 	return cmp.Or(err, b.commit(ctx, steps))
 }
 
 func (b *batch) commit(ctx context.Context, steps []step) error {
+	steps = slices.DeleteFunc(steps, func(s step) bool { return s.entry != nil && s.entry.failure != nil })
 	if len(steps) == 0 {
 		return nil
 	}
@@ -77,7 +83,14 @@ func (b *batch) commit(ctx context.Context, steps []step) error {
 	}
 	if reply.Kind != cfs.KindOK { // The whole command has been undone.
 		i, _ := slices.BinarySearch(lastOp, int(reply.Failed))
-		return cmp.Or(b.commit(ctx, steps[:i]), pathError(steps[i].path, cfs.E(ops[reply.Failed].Kind.String(), reply.Kind, nil)))
+		if err := b.commit(ctx, steps[:i]); err != nil {
+			return err
+		}
+		refusal := pathError(steps[i].path, cfs.E(ops[reply.Failed].Kind.String(), reply.Kind, nil))
+		if steps[i].entry == nil || !b.tolerate(steps[i].entry, refusal) {
+			return refusal
+		}
+		return b.commit(ctx, steps[i+1:])
 	}
 	for i, s := range steps {
 		if s.done != nil {

@@ -13,7 +13,8 @@
 // plan with commands of many operations. It first stages a group of new inodes, regular files
 // without a name and others under a temporary one. It then fills them and publishes each under its
 // name. A name appears only with its data and its permissions, so an interrupted job can be run
-// again.
+// again. An error that concerns one name, such as an exceeded quota, leaves that name as it is, and
+// the job goes on.
 //
 // A Repairer restores lost files from data outside the cluster, for "cfs backup restore --lost".
 package treecopy

@@ -38,12 +38,14 @@ type Job struct {
 	NoRead bool
 	// NoLinks gives each name of a file a copy of its own.
 	NoLinks bool
-	// Omit is a directory of the source that is not copied, or 0.
-	Omit cfs.Ino
+	// Omit holds the files and directories of the source that are not copied.
+	Omit map[cfs.Ino]bool
 	// LeftOut holds paths in the copy at which a live source has left out a scratch volume.
 	LeftOut map[string]bool
 	// Visit, if set, is called on the caller's goroutine for each directory of the copy.
 	Visit func(Directory)
+	// Failed, if set, is called on the caller's goroutine with the error of each name that fails.
+	Failed func(error)
 	// DryRun changes nothing.
 	DryRun bool
 	// ConnectTimeout bounds the start of the session. The default is 10 s.
@@ -78,7 +80,8 @@ const (
 	Delete  Action = "delete"
 )
 
-// Result counts the names that a job has handled. It is valid only if the job succeeds.
+// Result counts the names that a job has handled. It is valid only if the job succeeds, or if
+// Failed is not 0.
 type Result struct {
 	Path          string   `json:"path"` // of the copy
 	DryRun        bool     `json:"dry_run"`
@@ -92,9 +95,30 @@ type Result struct {
 	// LeftOut lists the scratch volumes whose files the source lacks, and which the job has not
 	// touched.
 	LeftOut []string `json:"left_out"`
+	// Failed counts the names that an error has left as they were, in a job that has done the rest.
+	Failed uint64 `json:"failed"`
+	// LacksDirs is set if a directory is among them, although Job.Visit has seen it.
+	LacksDirs bool `json:"-"`
+}
+
+// uncount takes back the count for a name that has failed.
+func (r *Result) uncount(e *entry) {
+	switch e.counted {
+	case Replace:
+		r.Replaced--
+		fallthrough
+	case Create:
+		r.Restored--
+		if !e.src.IsDir() {
+			r.RestoredBytes -= e.src.Size
+		}
+	case Delete:
+		r.Deleted--
+	}
 }
 
 func (r *Result) count(action Action, e *entry) {
+	e.counted = action
 	switch action {
 	case Skip:
 		r.Unchanged++
@@ -114,7 +138,8 @@ func (r *Result) count(action Action, e *entry) {
 	}
 }
 
-// Run executes a job in a session of its own. It stops at the first error.
+// Run executes a job in a session of its own. It goes on after an error that concerns only one
+// name, and returns that error at the end. See Result.Failed.
 func Run(ctx context.Context, cfg client.Config, job Job) (Result, error) {
 	connecting, cancel := context.WithTimeout(ctx, cmp.Or(job.ConnectTimeout, cleanupTimeout))
 	defer cancel()
@@ -134,7 +159,8 @@ func Remove(ctx context.Context, cfg client.Config, path string) error {
 	if err != nil {
 		return err
 	}
-	return cmp.Or(newPlanner(s, Job{}).removeTree(ctx, path), s.close(ctx))
+	p := newPlanner(s, Job{})
+	return cmp.Or(p.removeTree(ctx, path), p.failures.err(), s.close(ctx))
 }
 
 // pathError adds a path to err, which may be nil.

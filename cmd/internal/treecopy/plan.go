@@ -42,6 +42,11 @@ type entry struct {
 	stays     bool // old cannot be removed, because it is or contains a scratch volume
 	// ino is the inode that has the name in the end. It is 0 until the writer has published a new one.
 	ino cfs.Ino
+
+	unreadable error  // why old could not be compared with src, or nil
+	frees      *inode // the old inode, if publishing the copy deletes it
+	counted    Action // what the result has counted for the name, or empty
+	failure    error  // why the job has given up on the name, or nil
 }
 
 func (e *entry) name() string { return path.Base(e.path) }

@@ -14,6 +14,8 @@ type planner struct {
 	plan   plan
 	result Result
 
+	failures *failures
+
 	chosen         *entry // the top of the copy, if the caller has named that destination
 	removesScratch bool   // set for Remove
 
@@ -32,7 +34,10 @@ type linkGroup struct {
 func (e *entry) linkGroup() linkGroup { return linkGroup{e.src.Ino, e.volume()} }
 
 func newPlanner(s *session, job Job) *planner {
-	return &planner{Job: job, s: s, w: &writer{s: s, batch: batch{s: s}}, copies: map[linkGroup]*entry{}, sources: map[cfs.Ino]cfs.Ino{}}
+	p := &planner{Job: job, s: s, copies: map[linkGroup]*entry{}, sources: map[cfs.Ino]cfs.Ino{}}
+	p.failures = &failures{result: &p.result, report: job.Failed}
+	p.w = newWriter(s, p.failures)
+	return p
 }
 
 // overwrites reports whether the job may change what exists at an entry.
@@ -74,7 +79,11 @@ func run(ctx context.Context, s *session, job Job) (Result, error) {
 	for dir := top.parent; dir != nil; dir = dir.parent {
 		p.finishDir(dir)
 	}
-	return p.result, p.flush(ctx)
+	if err := p.flush(ctx); err != nil {
+		return Result{}, err
+	}
+	p.result.Failed = p.failures.count
+	return p.result, p.failures.err()
 }
 
 // record reports an action, which must already be in the plan.
@@ -119,6 +128,9 @@ func (p *planner) restoreAll(ctx context.Context, entries []*entry) error {
 		if e.old != nil {
 			e.equal, err = p.s.equal(ctx, e.src, e.old, p.NoRead)
 		}
+		if kind := cfs.KindOf(err); kind == cfs.IO || kind == cfs.Corrupt {
+			e.unreadable, err = pathError(e.path, err), nil
+		}
 		return pathError(e.path, err)
 	})
 	for i := 0; i < len(entries) && err == nil; i++ {
@@ -128,6 +140,10 @@ func (p *planner) restoreAll(ctx context.Context, entries []*entry) error {
 }
 
 func (p *planner) restore(ctx context.Context, e *entry) error {
+	if e.unreadable != nil { // The live file may be the only good one.
+		p.failures.add(e, e.unreadable)
+		return nil
+	}
 	if spared, err := p.spares(ctx, e); err != nil {
 		return err
 	} else if spared || e.src.LeftOut {
@@ -224,7 +240,7 @@ func (p *planner) restoreDir(ctx context.Context, e *entry) error {
 			if p.NoLinks {
 				src.Nlink = 1
 			}
-			if src.Ino != p.Omit {
+			if !p.Omit[src.Ino] {
 				child := e.child(src.name, src, live[src.name])
 				child.wasVolume, src.LeftOut = src.Volume != e.src.Volume, src.LeftOut || src.IsDir() && p.LeftOut[child.path]
 				children = append(children, child)
@@ -292,6 +308,7 @@ func (p *planner) empty(ctx context.Context, e *entry) (err error) {
 		return nil
 	}
 	if e.old.HasSnapshots {
+		// This ends the job, because it suggests that the destination is a mistake.
 		return cfs.Errorf("", cfs.NotEmpty, "cannot delete %q, which has snapshots: move it out of the tree first", e.path)
 	}
 	if e.ino = e.old.Ino; !e.old.IsDir() {

@@ -287,12 +287,58 @@ func TestQuotas(t *testing.T) {
 				t.Errorf("%s: %v, with %q; want an exceeded quota after four files", dir, err, f.describe(dir))
 			}
 		}
-		// Room for one more file is enough to replace all.
+		// Replacing a file needs no room.
 		f.mkdir("/tight")
 		fill("/tight", "b")
-		must(f.cluster.Admin.CreateVolume(f.ctx, "/tight", cfs.Quota{Inodes: 12, Bytes: 11 * 4096}, admin.Options{Wait: true}))
+		must(f.cluster.Admin.CreateVolume(f.ctx, "/tight", cfs.Quota{Inodes: 11, Bytes: 10 * 4096}, admin.Options{Wait: true}))
 		must(f.restore(Job{To: "/tight", Overwrite: true}))
 		f.wantTree("/tight", f.describe("/p"))
+	})
+}
+
+func TestOnlyGrowthNeedsQuota(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		const size = 100_000
+		f.mkdir("/p", "/q")
+		f.write("/p/f", strings.Repeat("a", size), 0)
+		f.write("/q/f", strings.Repeat("b", size/2), 0)
+		f.link("/p/f", "/p/link")
+		f.link("/q/f", "/q/link")
+		f.snapshot("/p")
+		before := f.describe("/q")
+		must(f.cluster.Admin.CreateVolume(f.ctx, "/q", cfs.Quota{Bytes: size - 1}, admin.Options{Wait: true}))
+		if r, err := f.restore(Job{To: "/q", Overwrite: true}); !errors.Is(err, cfs.QuotaExceeded) || r.Failed != 2 || r.Restored+r.RestoredBytes != 0 {
+			t.Errorf("got %+v, %v; want both names to exceed the quota", r, err)
+		}
+		f.wantTree("/q", before)
+		must(f.cluster.Admin.SetQuota(f.ctx, "/q", cfs.Quota{Bytes: size}))
+		must(f.restore(Job{To: "/q", Overwrite: true}))
+		f.wantTree("/q", f.describe("/p"))
+	})
+}
+
+func TestJobGoesOnAfterFailedNames(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.mkdir("/p", "/p/full", "/p/full/d", "/p/full/d/e", "/p/gone", "/p/z", "/q", "/q/full", "/q/gone")
+		for _, name := range []string{"a", "full/d/e/f", "full/f", "gone/f", "z/f"} {
+			f.write("/p/"+name, name, 0)
+		}
+		f.snapshot("/p")
+		must(f.cluster.Admin.CreateVolume(f.ctx, "/q/full", cfs.Quota{Inodes: 1}, admin.Options{Wait: true}))
+		f.before = func([]cfs.Op) cfs.Kind {
+			check(f.c.Rmdir(f.ctx, cfs.Cred{}, f.stat("/q").Ino, "gone"))
+			check(f.c.Flush(f.ctx))
+			f.before = nil
+			return cfs.KindOK
+		}
+		var reports []string
+		r, err := f.restore(Job{To: "/q", Failed: func(err error) { reports = append(reports, strings.Split(err.Error(), `"`)[1]) }})
+		if got := strings.Join(reports, " "); err == nil || got != "/q/full/d /q/full/f /q/gone/f" || r.Failed != 5 || r.Restored != 3 || !r.LacksDirs {
+			t.Errorf("got %+v, %v, with reports of %s", r, err, got)
+		}
+		if got, want := f.describe("/q"), f.describe("/p"); got["a"] != want["a"] || got["z/f"] != want["z/f"] {
+			t.Errorf("the other files are not restored: %q", got)
+		}
 	})
 }
 

@@ -90,21 +90,26 @@ func (r *adminRun) restoreSnapshot(job treecopy.Job, flags settingsFlags) error 
 		}
 		return nil
 	}
-	result, err := treecopy.Run(r.ctx, client.Config{
+	var failed []string
+	job.Failed = func(err error) { failed = append(failed, err.Error()) }
+	result, copyErr := treecopy.Run(r.ctx, client.Config{
 		Servers: r.config.Servers, TLS: r.config.TLS, Network: r.config.Network,
 		Name: "cfs admin snapshot restore", NoAtime: true, Logger: slog.New(slog.DiscardHandler),
 	}, job)
-	if err != nil {
-		return err
+	if copyErr != nil && result.Failed == 0 {
+		return copyErr
 	}
 	report := dirsettings.Report{NotRestored: []string{}}
 	var settingsErr error
-	if settings != nil {
+	if settings != nil && result.LacksDirs {
+		failed = append(failed, dirsettings.SkippedLine)
+	} else if settings != nil {
 		report, settingsErr = settings.Restore(r.ctx, r.Client, dirsettings.Target{
 			Schedules: flags.schedules || result.Path == path.Join(job.Dir, job.Sub), DryRun: job.DryRun,
 			Progress: func(text string) { r.Progress.Show("%s", text) },
 		})
 	}
+	report.NotRestored = append(report.NotRestored, failed...)
 	for _, name := range result.LeftOut {
 		report.NotRestored = append(report.NotRestored, treecopy.LeftOutLine(name))
 	}
@@ -120,7 +125,7 @@ func (r *adminRun) restoreSnapshot(job treecopy.Job, flags settingsFlags) error 
 	if err := r.printRestored(RestoredSnapshot{result, report}, text, report); err != nil {
 		return err
 	}
-	return errors.Join(settingsErr, keptError(result))
+	return errors.Join(copyErr, settingsErr, keptError(result))
 }
 
 // keptError returns an error if a copy has left changed files alone. The remedy names no flag

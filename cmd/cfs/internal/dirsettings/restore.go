@@ -44,6 +44,10 @@ type Report struct {
 	NotRestored []string `json:"not_restored"` // lines for people
 }
 
+// SkippedLine is the line of a Report for a restore that has applied no settings, because one of
+// its directories has failed. What has that path now may belong to another user.
+const SkippedLine = "volumes, quotas, grants and schedules, because a directory has failed"
+
 // restorer is one call of Settings.Restore.
 type restorer struct {
 	Target

@@ -1,6 +1,7 @@
 package filebackup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,12 +56,15 @@ type restoration struct {
 	omitted  []string // lines about the files that are not restored
 	// leftOut holds the scratch volumes that are not restored, by their paths at the destination.
 	leftOut map[string]bool
-	result  Restored
+	damaged damagedFiles
+	// filesErr describes the files that have failed, in a restore that has done the others.
+	filesErr error
+	result   Restored
 }
 
 // Restore copies a backup to a directory whose parent exists. The name is "latest", or a prefix of
 // an ID. The settings come last, because a volume may be over its quota or share hard links with
-// another. If only they fail, Restore returns a result with the error.
+// another. If only they or single files fail, Restore returns a result with the error.
 func (j *Job) Restore(ctx context.Context, name, dir string, opt RestoreOptions) (_ *Restored, err error) {
 	r := &restoration{job: j, opt: opt, leftOut: map[string]bool{}, result: Restored{Path: dir}}
 	if err := r.choose(ctx, name); err != nil {
@@ -74,14 +78,18 @@ func (j *Job) Restore(ctx context.Context, name, dir string, opt RestoreOptions)
 	if err := r.restoreFiles(ctx, dir); err != nil {
 		return nil, err
 	}
-	r.result.Report, err = r.settings.Restore(ctx, j.Admin, dirsettings.Target{
-		Dir: dir, Dirs: r.dirs, Schedules: opt.Schedules || dir == r.result.Backup.Path, Progress: j.Restic.Progress,
-	})
+	if c := r.result.Copied; c != nil && c.LacksDirs && !opt.NoSettings {
+		r.omitted = append(r.omitted, dirsettings.SkippedLine)
+	} else {
+		r.result.Report, err = r.settings.Restore(ctx, j.Admin, dirsettings.Target{
+			Dir: dir, Dirs: r.dirs, Schedules: opt.Schedules || dir == r.result.Backup.Path, Progress: j.Restic.Progress,
+		})
+	}
 	r.result.NotRestored = append(r.result.NotRestored, r.omitted...)
 	for _, name := range slices.Sorted(maps.Keys(r.leftOut)) {
 		r.result.NotRestored = append(r.result.NotRestored, treecopy.LeftOutLine(name))
 	}
-	return &r.result, err
+	return &r.result, errors.Join(r.filesErr, err)
 }
 
 // choose finds the backup, and what it has left out of the selection.
@@ -185,6 +193,10 @@ func (r *restoration) restoreStaged(ctx context.Context, dir string, seed cfs.In
 	if err == nil {
 		err = r.download(ctx, files, seed != 0)
 	}
+	var damaged map[cfs.Ino]bool
+	if errors.Is(err, restic.ErrFilesFailed) {
+		damaged, err = r.setAsideDamaged(ctx, files)
+	}
 	if err == nil {
 		err = r.readSettings()
 	}
@@ -195,6 +207,7 @@ func (r *restoration) restoreStaged(ctx context.Context, dir string, seed cfs.In
 	if err != nil {
 		return fmt.Errorf("%w; %q is unchanged", err, dir)
 	}
+	missing = slices.DeleteFunc(missing, func(name string) bool { return r.damaged.contains(r.result.Backup.Path, name) })
 	for _, name := range missing {
 		r.omitted = append(r.omitted, fmt.Sprintf("%q: it is not in the backup", name))
 	}
@@ -204,6 +217,7 @@ func (r *restoration) restoreStaged(ctx context.Context, dir string, seed cfs.In
 	}
 	copied, err := s.copy(ctx, "replacing", treecopy.Job{
 		Root: files, To: dir, Overwrite: r.opt.Overwrite, NoRead: r.opt.Overwrite, Parents: r.selection.parents(dir), LeftOut: r.leftOut,
+		Omit: damaged, Failed: func(err error) { r.omitted = append(r.omitted, err.Error()) },
 		Visit: func(d treecopy.Directory) {
 			rel, _ := dirsettings.Relative(dir, d.Path)
 			if _, ok := r.dirs[rel]; ok && d.Restored {
@@ -213,9 +227,10 @@ func (r *restoration) restoreStaged(ctx context.Context, dir string, seed cfs.In
 			}
 		},
 	})
-	if err != nil {
+	if err != nil && copied.Failed == 0 {
 		return fmt.Errorf("%w; the restore is incomplete, and can be repeated", err)
 	}
+	r.filesErr = errors.Join(r.filesErr, err)
 	for _, name := range copied.LeftOut {
 		r.leftOut[name] = true
 	}
@@ -223,9 +238,25 @@ func (r *restoration) restoreStaged(ctx context.Context, dir string, seed cfs.In
 	return nil
 }
 
+// setAsideDamaged reports the files that restic has failed on, and returns their inodes below root.
+func (r *restoration) setAsideDamaged(ctx context.Context, root cfs.Ino) (map[cfs.Ino]bool, error) {
+	inodes, err := r.damaged.inodes(ctx, r.client, root)
+	if err != nil {
+		return nil, err
+	}
+	for _, rel := range slices.Sorted(maps.Keys(r.damaged.paths)) {
+		r.omitted = append(r.omitted, fmt.Sprintf("%q and its hard links: restic could not restore it", dirsettings.Resolve(r.result.Path, rel)))
+	}
+	if r.damaged.settings {
+		r.omitted = append(r.omitted, "volumes, quotas, grants and schedules: restic could not restore "+settingsName)
+	}
+	r.filesErr = cfs.Errorf("", cfs.IO, `%w: see its errors, and run "cfs backup verify"`, restic.ErrFilesFailed)
+	return inodes, nil
+}
+
 // download runs restic on a directory of the cluster. With seeded, it deletes other files there.
 func (r *restoration) download(ctx context.Context, root cfs.Ino, seeded bool) error {
-	to := restic.Destination{Dir: r.dir, Delete: seeded, NoLock: r.opt.NoLock}
+	to := restic.Destination{Dir: r.dir, Delete: seeded, NoLock: r.opt.NoLock, Failed: r.damaged.add}
 	if r.selection != nil {
 		to.IncludeFile = filepath.Join(r.dir, patternsName)
 		if err := os.WriteFile(to.IncludeFile, r.selection.patterns(), 0o600); err != nil {
@@ -233,20 +264,27 @@ func (r *restoration) download(ctx context.Context, root cfs.Ino, seeded bool) e
 		}
 	}
 	session := r.client.Session()
-	err := r.withMount(fuse.Options{Root: root}, func() error { return r.repo.Restore(ctx, r.result.Backup.ID, to) })
+	var filesErr error // It is returned only if the other files are sound.
+	err := r.withMount(fuse.Options{Root: root}, func() error {
+		err := r.repo.Restore(ctx, r.result.Backup.ID, to)
+		if errors.Is(err, restic.ErrFilesFailed) {
+			filesErr, err = err, nil
+		}
+		return err
+	})
 	if err == nil {
 		err = r.client.Flush(ctx)
 	}
 	if err == nil && r.client.Session() != session { // restic does not call fsync.
 		err = cfs.Errorf("", cfs.IO, "the session expired, so written data may be lost")
 	}
-	return err
+	return cmp.Or(err, filesErr)
 }
 
 // readSettings reads the file that download has restored.
 func (r *restoration) readSettings() error {
 	r.settings, r.dirs = new(dirsettings.Settings), map[escaped]dirsettings.State{}
-	if r.opt.NoSettings {
+	if r.opt.NoSettings || r.damaged.settings {
 		return nil
 	}
 	f, err := os.Open(filepath.Join(r.dir, settingsName))

@@ -2,7 +2,6 @@ package filebackup
 
 import (
 	"context"
-	"errors"
 	"path"
 	"slices"
 	"strings"
@@ -91,15 +90,10 @@ func (s *selection) missing(ctx context.Context, c *client.Client, root cfs.Ino)
 	}
 	missing := slices.Clone(s.outside)
 	for rel := range s.paths {
-		a := cfs.Attr{Ino: root}
-		for _, name := range splitPath(string(rel)) {
-			var err error
-			if a, err = c.Lookup(ctx, a.Ino, name); errors.Is(err, cfs.NotFound) || errors.Is(err, cfs.NotDir) {
-				missing = append(missing, dirsettings.Resolve(s.dir, rel))
-				break
-			} else if err != nil {
-				return nil, err
-			}
+		if ino, err := lookupPath(ctx, c, root, rel); err != nil {
+			return nil, err
+		} else if ino == 0 {
+			missing = append(missing, dirsettings.Resolve(s.dir, rel))
 		}
 	}
 	slices.SortFunc(missing, strings.Compare)

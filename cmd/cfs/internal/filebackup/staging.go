@@ -67,7 +67,7 @@ func (s *staging) create(ctx context.Context, seed cfs.Ino) (cfs.Ino, error) {
 	}
 	files := s.path + "/" + filesName
 	if seed != 0 {
-		if _, err := s.copy(ctx, "comparing", treecopy.Job{Root: seed, To: files, Omit: s.ino, NoLinks: true}); err == nil {
+		if _, err := s.copy(ctx, "comparing", treecopy.Job{Root: seed, To: files, Omit: map[cfs.Ino]bool{s.ino: true}, NoLinks: true}); err == nil {
 			a, err = c.Lookup(ctx, s.ino, filesName)
 			return a.Ino, err
 		} else if ctx.Err() == nil {

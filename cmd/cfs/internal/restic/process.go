@@ -36,6 +36,7 @@ const (
 // The errors for restic's exit statuses.
 var (
 	ErrIncomplete   = errors.New("some files could not be read")
+	ErrFilesFailed  = errors.New("restic could not restore some files")
 	ErrNoRepository = errors.New("there is no restic repository at this location")
 
 	errLocked   = errors.New("another restic process has locked the repository")

@@ -272,19 +272,36 @@ type Destination struct {
 	Delete      bool   // remove the files in Dir that the snapshot lacks
 	// NoLock makes read access enough, but the restore fails if the repository is pruned meanwhile.
 	NoLock bool
+	// Failed, if set, receives the path in the snapshot of each file that restic could not restore, in
+	// the form that JSONName returns.
+	Failed func(path string)
 }
 
-// Restore writes a snapshot into a directory. It removes and rewrites existing files in place.
+// Restore writes a snapshot into a directory. It removes and rewrites existing files in place. It
+// returns ErrFilesFailed if restic has restored all files but those that it has reported.
 func (r *Repository) Restore(ctx context.Context, id string, to Destination) error {
 	args := []string{"restore", "--json", "--sparse", fmt.Sprint("--no-lock=", to.NoLock), fmt.Sprint("--delete=", to.Delete), "--target=" + to.Dir, id}
 	if to.IncludeFile != "" {
 		args = append(args, "--include-file="+to.IncludeFile)
 	}
-	return r.runLocking(ctx, "", func(line []byte) {
+	reported := 0
+	r.failed = func(item string) {
+		reported++
+		if to.Failed != nil {
+			to.Failed(item)
+		}
+	}
+	defer func() { r.failed = nil }()
+	err := r.runLocking(ctx, "", func(line []byte) {
 		if m := parseMessage(line); m.Type == "status" {
 			r.progress("restoring", m.BytesRestored, m.TotalBytes)
 		}
 	}, args...)
+	// restic has no exit status for this. It gives the number only after it has finished.
+	if err != nil && strings.HasSuffix(err.Error(), fmt.Sprintf("There were %d errors", reported)) {
+		return ErrFilesFailed
+	}
+	return err
 }
 
 // Forget removes snapshots, and frees their data.
