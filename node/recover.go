@@ -168,6 +168,6 @@ func (n *Node) explainSuperseded(err error) error {
 	}
 	return cfs.Errorf("", cfs.Conflict, `node %d is no longer a voter: %w. To rejoin, move %s aside `+
 		`(keep it: it may hold the only copy of the last commits), `+
-		`start the server with an empty data directory, the same flags and devices%s, then run "cfs admin voter add %d"`,
+		`start the server with an empty data directory (except for device.cfs, if it has one), the same flags and devices%s, then run "cfs admin voter add %d"`,
 		n.cfg.NodeID, raftmeta.ErrSuperseded, n.cfg.DataDir, token, n.cfg.NodeID)
 }

@@ -50,6 +50,8 @@ func TestFileBackupRestoresSelectedFiles(t *testing.T) {
 	wantTree("new new old f 700 710")
 	harness.WantText(t, savedSettings(t, c), "{/p/gone 0 77}")
 
+	cli.fails(`pass --to /p to`, "restore", repo, "latest", "--to", "/", "--include", "/p/d/a", "--overwrite")
+
 	list := filepath.Join(t.TempDir(), "list")
 	must(t, os.WriteFile(list, []byte("# nothing\n"), 0o600))
 	cli.fails("has no paths", append(restore, "--files-from", list, "--overwrite")...)

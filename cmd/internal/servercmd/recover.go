@@ -92,7 +92,8 @@ func runRecovery(cmd *cobra.Command, s *node.Survivor, opts raftmeta.RecoverOpti
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), `Node %d is now the only voter. Its log was applied up to index %d.
 This is recovery number %d. Note it: a later recovery may need it for --after. Next steps:
   1. Start this server as usual.
-  2. Start each former voter with its usual flags, its devices and an empty data directory.%s
+  2. Start each former voter with its usual flags, its devices and an empty data directory.
+     If that directory has the file device.cfs, leave it there: it holds file data.%s
   3. Run "cfs admin voter add ID --wait" for each of them.
   4. Run "cfs admin fsck".
 %s`, s.NodeID, done.LastIndex, done.Recoveries, token, securityReminder("in lost commits", done.Encrypted))

@@ -78,7 +78,7 @@ func printRestored(w io.Writer, r *node.Restored) error {
 		for _, n := range r.Others {
 			others = append(others, fmt.Sprint(n.ID))
 		}
-		rejoin := fmt.Sprintf("Do not restore the other servers (node %s). Start each with its usual flags, its devices and\n     an empty data directory.", strings.Join(others, ", "))
+		rejoin := fmt.Sprintf("Do not restore the other servers (node %s). Start each with its usual flags, its devices and\n     an empty data directory. If that has the file device.cfs, leave it there: it holds file data.", strings.Join(others, ", "))
 		if r.TLS {
 			rejoin += "\n     Add --token with a new token from \"cfs admin token create --role storage\"."
 		}

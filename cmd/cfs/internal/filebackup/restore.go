@@ -16,6 +16,7 @@ import (
 	"github.com/claudefs/claudefs/cmd/cfs/internal/restic"
 	"github.com/claudefs/claudefs/cmd/internal/treecopy"
 	"github.com/claudefs/claudefs/fuse"
+	"github.com/claudefs/claudefs/internal/printable"
 )
 
 // RestoreOptions modify Restore.
@@ -111,6 +112,9 @@ func (r *restoration) choose(ctx context.Context, name string) (err error) {
 	if r.selection, err = newSelection(b.Path, r.opt.Include); err != nil {
 		return err
 	}
+	if err := r.checkDestination(); err != nil {
+		return err
+	}
 	o, err := readOmitted(ctx, r.repo, b)
 	if err != nil { // The files may still be readable.
 		r.omitted = append(r.omitted, fmt.Sprint("what the backup left out, which is unknown: ", err))
@@ -130,6 +134,17 @@ func (r *restoration) choose(ctx context.Context, name string) (err error) {
 		}
 	}
 	return nil
+}
+
+// checkDestination refuses a likely mistake: with a backup of /home and the destination /, the path
+// /home/data/index would replace /data/index.
+func (r *restoration) checkDestination() error {
+	from, to := r.result.Backup.Path, r.result.Path
+	if _, above := dirsettings.Relative(to, from); !above || to == from || !r.opt.Overwrite || !slices.ContainsFunc(r.opt.Include, path.IsAbs) {
+		return nil
+	}
+	return cfs.Errorf("", cfs.Usage, "this backup is of %q, so its files would replace others in %q: "+
+		"pass --to %s to restore them in place, or select them by relative paths", from, to, printable.ShellWord(from))
 }
 
 func (r *restoration) restoreFiles(ctx context.Context, dir string) error {
