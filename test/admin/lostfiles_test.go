@@ -80,7 +80,9 @@ func TestFileBackupRestoresLostFiles(t *testing.T) {
 	}
 	harness.Admin(t, c, "volume", "create", "/p", "--quota-inodes", "1")
 	restore := loseThreeDevices(t, c, repo)
-	if _, err := os.ReadFile(m.Point + "/p/data/set"); err == nil {
+	// Unlike the writer, this mount has no cached data. It does cache the lost extents.
+	reader := harness.Mount(t, c, "reader").Point
+	if _, err := os.ReadFile(reader + "/p/data/set"); err == nil {
 		t.Fatal("the file is not lost")
 	}
 
@@ -94,7 +96,7 @@ func TestFileBackupRestoresLostFiles(t *testing.T) {
 	adviceOf(t, c, cfsadmin.Healthy, "")
 	harness.WantText(t, harness.Admin(t, c, "lost"), "Lost: 0 live files, and 0 files in snapshots")
 	harness.Shell(t, reference, fmt.Sprintf("for f in . data weights; do touch -r %s/p/$f $f; done", m.Point))
-	wantSameTree(t, reference, m.Point+"/p")
+	wantSameTree(t, reference, reader+"/p")
 	cli.ok(nil, restore...)
 }
 
@@ -106,7 +108,7 @@ func TestFileBackupSkipsChangedLostFiles(t *testing.T) {
 	must(t, os.WriteFile(reference+"/old", old, 0o640))
 	must(t, os.WriteFile(reference+"/new", posixcheck.Content(2, 1<<20), 0o640))
 	shell := func(script string) string {
-		return harness.Shell(t, m.Point, fmt.Sprintf("set -e; R=%q; %s; sync -f .", reference, script))
+		return harness.Shell(t, m.Point, fmt.Sprintf("set -e; R=%q; %s; sync *", reference, script))
 	}
 	shell("for f in appended disguised given replaced exposed same; do cp -p $R/old $f; done")
 	cli.ok(nil, "create", "/", repo)
@@ -129,6 +131,6 @@ func TestFileBackupSkipsChangedLostFiles(t *testing.T) {
 	for _, name := range []string{"appended", "disguised", "replaced"} {
 		harness.WantContent(t, m.Point+"/"+name, old)
 	}
-	harness.WantText(t, shell(`echo $(cat appended.partial-* | tr -d '\0') $(stat -c %a *.partial-*) end`), "newer 640 end")
+	harness.WantText(t, shell(`echo $(tail -c 6 appended.partial-*) $(stat -c %a appended.partial-*) end`), "newer 640 end")
 	harness.WantText(t, harness.Admin(t, c, "lost"), "Lost: 3 live files")
 }

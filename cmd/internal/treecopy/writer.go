@@ -131,7 +131,8 @@ func (w *writer) createInGroups(ctx context.Context, entries []*entry) error {
 		err := w.createGroup(ctx, entries[:min(before, maxStaged)])
 		w.mayRetry = false
 		entries = slices.DeleteFunc(entries, isSettled)
-		if attempts++; len(entries) < before {
+		attempts++
+		if len(entries) < before {
 			attempts = 0
 		}
 		switch kind := cfs.KindOf(err); {

@@ -262,7 +262,7 @@ func (r *restoration) setAsideDamaged(ctx context.Context, root cfs.Ino) (map[cf
 	for _, rel := range slices.Sorted(maps.Keys(r.damaged.paths)) {
 		r.omitted = append(r.omitted, fmt.Sprintf("%q and its hard links: restic could not restore it", dirsettings.Resolve(r.result.Path, rel)))
 	}
-	if r.damaged.settings {
+	if r.damaged.settings && !r.opt.NoSettings {
 		r.omitted = append(r.omitted, "volumes, quotas, grants and schedules: restic could not restore "+settingsName)
 	}
 	r.filesErr = cfs.Errorf("", cfs.IO, `%w: see its errors, and run "cfs backup verify"`, restic.ErrFilesFailed)
