@@ -57,7 +57,7 @@ func TestRackOutageHasFewReasons(t *testing.T) {
 	if want := "failure domain rack-0 is down: nodes 1, 2, 3, 4, 5, 6, 7, 8, 9, 10"; causes[0].Text != want {
 		t.Errorf("first cause %q, want %q", causes[0].Text, want)
 	}
-	if r := causes[1]; !strings.Contains(r.Text, "rack-0 is waiting, to leave an eighth") || !strings.Contains(r.NextStep, `"cfs admin node drain 1"`) {
+	if r := causes[1]; !strings.Contains(r.Text, "from nodes 1, 2, 3, 4, 5, 6, 7, 8 and 2 more is waiting, to leave") || !strings.Contains(r.NextStep, `"cfs admin node drain 1"`) {
 		t.Errorf("second cause %+v", r)
 	}
 	if want := "95 more reports about links and clients are not shown"; causes[len(causes)-1].Text != want {

@@ -54,7 +54,7 @@ func TestRebuildThatWaitsForSpace(t *testing.T) {
 	} {
 		v, h := labelledCluster("abcdefg", slotBytes), Health{}
 		m := v.Map
-		m.Devices[0].State, m.Devices[6].Used = cfs.StateOut, 512<<20
+		m.Devices[0].State, m.Devices[0].Draining, m.Devices[6].Used = cfs.StateOut, true, 512<<20
 		m.Jobs = []cfs.Job{{Device: m.Devices[0].ID, Kind: cfs.JobRebuild, State: cfs.JobRunning}}
 		h.checkJobSpace(v.State)
 		if got := strings.Join(h.Problems, "\n"); got != want {

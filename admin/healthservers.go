@@ -49,7 +49,7 @@ func describeNodes(nodes []cfs.NodeID) string {
 	case len(nodes) > maxNamedNodes:
 		return units.Count(len(nodes), "node")
 	}
-	return "nodes " + joinNodes(nodes)
+	return "nodes " + joinIDs(nodes)
 }
 
 // clockReading is a server's clock relative to the local one.

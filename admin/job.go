@@ -51,13 +51,11 @@ func newJobs(s *conn.State, now time.Time) []Job {
 	return jobs
 }
 
-// waitingDevices returns the devices whose rebuild waits for their failure domain.
+// waitingDevices returns the devices whose rebuild waits so that users keep their reserve.
 func waitingDevices(s *conn.State) map[cfs.DeviceID]bool {
 	waiting := map[cfs.DeviceID]bool{}
-	for _, o := range placement.Outages(s.Map, groupUsage(s)) {
-		for _, id := range o.Waiting {
-			waiting[id] = true
-		}
+	for _, id := range placement.FindDeferral(s.Map, groupUsage(s)).Stalled {
+		waiting[id] = true
 	}
 	for _, g := range s.Map.Groups {
 		for _, slot := range g.Slots {

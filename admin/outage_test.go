@@ -58,7 +58,7 @@ func TestRebuildOfARackWaitsForADrain(t *testing.T) {
 		lost.Kill()
 		waits := func(s *admin.Status) bool {
 			return slices.ContainsFunc(s.Health.Reasons, func(r admin.Reason) bool {
-				return strings.Contains(r.Text, "rack-4 is waiting") && strings.Contains(r.NextStep, `"cfs admin node drain 4"`)
+				return strings.Contains(r.Text, "from node 4 is waiting") && strings.Contains(r.NextStep, `"cfs admin node drain 4"`)
 			})
 		}
 		await(waits)

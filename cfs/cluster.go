@@ -130,7 +130,19 @@ type Job struct {
 	TotalBytes uint64
 	StartedNS  int64
 	ChangedNS  int64
+	// Reserve limits a rebuild until its device is removed. It is zero below LevelContainment.
+	Reserve Reserve
 }
+
+// Reserve is the free space that a rebuild leaves to users. It is fixed when the rebuild begins.
+// Sizes are in bytes of shards.
+type Reserve struct {
+	FreeBytes     uint64
+	CapacityBytes uint64 // of the devices that were working then
+}
+
+// Recorded reports whether r has been set.
+func (r Reserve) Recorded() bool { return r.CapacityBytes != 0 }
 
 // Slot is one place of a placement group. A filling slot takes puts and is
 // being rebuilt; Source is then the device that it replaces.

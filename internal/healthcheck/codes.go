@@ -46,6 +46,7 @@ const (
 	NoRedundancy            Code = "no-redundancy"
 	FewVoters               Code = "few-voters"
 	FewDomains              Code = "few-domains"
+	RebuildSpaceLow         Code = "rebuild-space-low"
 	DataUnderprotected      Code = "data-underprotected"
 	Rebalancing             Code = "rebalancing"
 	RewriteWaiting          Code = "rewrite-waiting"

@@ -220,9 +220,13 @@ func Exhausted(free, capacity uint64) bool { return free <= capacity/128 }
 // exhausted devices. Devices of equal size are exhausted together, and their groups stay.
 func WorthNarrowing(free, capacity uint64) bool { return free > capacity/16 }
 
-// ReserveParts is the fraction of the capacity, 1/ReserveParts, that optional background work
-// leaves to users.
+// ReserveParts is the fraction of the capacity, 1/ReserveParts, that background work leaves to
+// users.
 const ReserveParts = 8
+
+// Reserve returns the space that a rebuild leaves to users, given the free space when it begins.
+// Unlike optional work, a rebuild may always take a quarter of that for the weakest stripes.
+func Reserve(free, capacity uint64) uint64 { return min(capacity/ReserveParts, free/4*3) }
 
 // Spare returns how much of the free space optional background work may fill.
 func Spare(free, capacity uint64) uint64 { return free - min(free, capacity/ReserveParts) }

@@ -39,7 +39,7 @@ type device struct {
 	domain int      // equal for the devices of one failure domain
 	nodeUp bool     // its node is up, and not even suspect
 	job    *cfs.Job // nil if it has never had one
-	// awaited is set if it is down together with its failure domain, and has not been removed.
+	// awaited is set if it is down or out and has not been removed, so it may return.
 	awaited bool
 
 	slots    int
@@ -59,12 +59,9 @@ type group struct {
 	slotBytes uint64
 }
 
-func newCluster(m *cfs.Map, usage Usage) *cluster { return newClusterIn(m, usage, downDomains(m)) }
-
-// newClusterIn is newCluster with a given set of failure domains that are down.
-func newClusterIn(m *cfs.Map, usage Usage, down map[string]bool) *cluster {
+func newCluster(m *cfs.Map, usage Usage) *cluster {
 	c := &cluster{m: m, byID: make(map[cfs.DeviceID]*device, len(m.Devices)), spreads: map[cfs.Geometry]spread{}}
-	c.indexDevices(down)
+	c.indexDevices()
 	slots := 0
 	for i := range m.Groups {
 		slots += len(m.Groups[i].Slots)
@@ -94,15 +91,15 @@ func newClusterIn(m *cfs.Map, usage Usage, down map[string]bool) *cluster {
 	return c
 }
 
-func (c *cluster) indexDevices(down map[string]bool) {
-	domains, up, awaited := domainNumbers(c.m), map[cfs.NodeID]bool{}, map[cfs.NodeID]bool{}
+func (c *cluster) indexDevices() {
+	domains, up := domainNumbers(c.m), map[cfs.NodeID]bool{}
 	for _, n := range c.m.Nodes {
-		up[n.ID], awaited[n.ID] = n.State == cfs.StateUp, n.State >= cfs.StateDown && down[n.Domain]
+		up[n.ID] = n.State == cfs.StateUp
 		c.labelled = c.labelled || n.Domain != ""
 	}
 	for _, v := range c.m.Devices {
 		d := &device{Device: v, reported: v.Used, domain: domains[v.ID.Node()], nodeUp: up[v.ID.Node()]}
-		d.awaited = awaited[v.ID.Node()] && !v.Draining
+		d.awaited = v.State >= cfs.StateDown && !v.Draining
 		c.devices, c.byID[v.ID] = append(c.devices, d), d
 	}
 	slices.SortFunc(c.devices, func(a, b *device) int { return cmp.Compare(a.ID, b.ID) })

@@ -17,8 +17,8 @@
 // (scatter.go). docs/dev/services.md describes both.
 //
 // Groups are spread over as many labelled failure domains as their capacities allow (spread.go).
-// The weakest groups get new devices first (urgency.go). While a labelled domain is down, its
-// rebuild leaves users an eighth of the capacity (outage.go).
+// The weakest groups get new devices first (urgency.go). The rebuild of a device that may still
+// return leaves users a reserve of free space (reserve.go).
 //
 // # Invariants
 //

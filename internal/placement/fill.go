@@ -11,8 +11,8 @@ import (
 // planFills finds devices for the slots of leaving devices. It undoes the moves of rebalance jobs
 // if that leaves fewer slots waiting: a replacement device starts to rebalance before the drain of
 // the old one begins.
-func planFills(m *cfs.Map, usage Usage, down map[string]bool) *cluster {
-	c := newClusterIn(m, usage, down)
+func planFills(m *cfs.Map, usage Usage) *cluster {
+	c := newCluster(m, usage)
 	c.assignSlots()
 	if !slices.ContainsFunc(c.devices, (*device).rebalancing) {
 		return c
@@ -21,7 +21,7 @@ func planFills(m *cfs.Map, usage Usage, down map[string]bool) *cluster {
 	if waiting == 0 {
 		return c
 	}
-	other := newClusterIn(m, usage, down)
+	other := newCluster(m, usage)
 	other.undoRebalancing = true
 	if other.assignSlots(); other.countWaiting() < waiting {
 		return other
@@ -71,8 +71,8 @@ func (c *cluster) nextSlot(g *group, i int, r *reserve) cfs.Slot {
 		// slot its space.
 		r.take(g.slotBytes)
 		return s
-	case v.source.awaited && g.slotBytes > r.budget:
-		return s
+	case v.source.awaited && g.slotBytes > r.budget && !r.grown:
+		return s // This only saves the search.
 	case v.source.awaited:
 		limit = r
 	}
@@ -291,7 +291,7 @@ func (v *vacancy) best(accept func(*device) bool) (best *device, lowest rank) {
 func (v *vacancy) target(r *reserve) *device {
 	current := v.group.on[v.slot]
 	to, rank := v.best(func(d *device) bool {
-		return d != current && d.available() && d.hasRoom(v.group.slotBytes) && r.allows(d)
+		return d != current && d.available() && d.hasRoom(v.group.slotBytes) && r.allows(d, v.group.slotBytes)
 	})
 	if to == nil || rank.excess == 0 || v.source.State == cfs.StateOut {
 		return to

@@ -14,7 +14,7 @@ import (
 // Each element of unreachable lists the nodes that some client cannot reach. If the minimum
 // redundancy allows, groups without them are writable too.
 func PlanGroups(m *cfs.Map, usage Usage, unreachable ...[]cfs.NodeID) []cfs.PG {
-	c := planFills(m, usage, downDomains(m))
+	c := planFills(m, usage)
 	l, devices := layout.Current(m)
 	layouts := []layout.Layout{l}
 	if l.Geometry != cfs.Geo1p2 {
@@ -48,7 +48,7 @@ func DroppableGroups(m *cfs.Map, usage Usage) []cfs.PG {
 
 // Stranded returns the groups whose data the restriper should rewrite: those with a slot that must
 // move and that no device can take, and the surplus of a map that has too many small groups.
-// It omits the groups whose rebuild waits for a failure domain (Outages).
+// It omits the groups whose rebuild would take the users' reserve (FindDeferral).
 func Stranded(m *cfs.Map, usage Usage) map[cfs.PGID]bool {
 	if len(m.Groups) <= maxSpareGroups(installed(m)) && !slices.ContainsFunc(m.Jobs, evacuates) {
 		return nil

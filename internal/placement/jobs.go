@@ -16,6 +16,7 @@ type Event string
 const (
 	Started    Event = "job started"
 	Progressed Event = "job progressed"
+	Limited    Event = "job recorded the space that it leaves free"
 	Finished   Event = "job finished"
 	Returned   Event = "job finished because the device returned"
 	Cancelled  Event = "job cancelled because the device is being removed"
@@ -106,11 +107,19 @@ func (c *cluster) backlogs(filled Filled, extra cfs.DeviceID) []backlog {
 // the progress of the others.
 func PlanJobs(m *cfs.Map, usage Usage, filled Filled) (changes []JobChange) {
 	c := newCluster(m, usage)
+	reserve := c.startingReserve() // before backlogs plans moves in c
 	for i, b := range c.backlogs(filled, 0) {
 		d := c.devices[i]
 		change := d.startJob(&b)
 		if change.Event == "" && d.job != nil {
 			change = d.updateJob(b.of(d.job.Kind))
+		}
+		// A job that an older version has started gets its reserve after the upgrade.
+		if change.Event == "" && d.limited(d.job) && !d.job.Reserve.Recorded() && reserve.Recorded() {
+			change = JobChange{Job: *d.job, Event: Limited}
+		}
+		if d.limited(&change.Job) && !change.Job.Reserve.Recorded() {
+			change.Job.Reserve = reserve
 		}
 		if change.Event != "" {
 			changes = append(changes, change)

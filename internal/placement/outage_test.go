@@ -53,10 +53,10 @@ func TestRackOutageLeavesAnEighth(t *testing.T) {
 			if short := placement.FindShortage(c.m, c.usage); short.Bytes > 0 {
 				t.Errorf("the waiting slots count as a shortage of %v", short)
 			}
-			o := placement.Outages(c.m, c.usage)
-			if len(o) != 1 || o[0].Domain != "rack-0" || len(o[0].Nodes) != s.nodes/s.racks || o[0].WaitingBytes == 0 ||
-				o[0].ExposedBytes > 0 != (c.byMissingShards()[2] > 0) {
-				t.Fatalf("outages %+v; groups by missing shards %v", o, c.byMissingShards())
+			o, w := placement.Outages(c.m), placement.FindDeferral(c.m, c.usage)
+			if len(o) != 1 || o[0].Domain != "rack-0" || len(o[0].Nodes) != s.nodes/s.racks || w.Bytes == 0 ||
+				w.ExposedBytes > 0 != (c.byMissingShards()[2] > 0) {
+				t.Fatalf("outages %+v; deferral %+v; groups by missing shards %v", o, w, c.byMissingShards())
 			}
 
 			for _, d := range c.m.Devices {
@@ -64,7 +64,7 @@ func TestRackOutageLeavesAnEighth(t *testing.T) {
 					c.lose(d.ID)
 				}
 			}
-			if c.settle() == 0 || placement.Outages(c.m, c.usage) != nil {
+			if c.settle() == 0 || placement.Outages(c.m) != nil {
 				t.Error("the rebuild did not go on after the devices were removed")
 			}
 		})
@@ -84,28 +84,6 @@ func TestFirstServerToReturnStartsNoRebuild(t *testing.T) {
 	}
 }
 
-func TestSingleNodeIsRebuiltBeyondTheReserve(t *testing.T) {
-	for _, s := range []shape{{12, 2, 0}, {12, 2, 6}} {
-		c := newSim(t, cfs.LevelScale, s)
-		c.fillTo(0.85)
-		c.setNodes(cfs.StateOut, func(n cfs.Node) bool { return n.ID == 1 })
-		c.settle()
-		c.wantJobsDone()
-	}
-}
-
-func TestFailedDeviceIsRebuiltDuringAnOutage(t *testing.T) {
-	c := newSim(t, cfs.LevelScale, shape{10, 2, 10})
-	c.fillTo(0.8)
-	c.setNodes(cfs.StateOut, firstRack)
-	c.settle()
-	id := cfs.MakeDeviceID(5, 0)
-	c.apply(cfs.Op{Kind: cfs.OpSetDevice, Device: placement.MarkOut(c.device(id))})
-	if c.settle(); c.job(id).State != cfs.JobDone {
-		t.Errorf("job %+v", c.job(id))
-	}
-}
-
 // The space suffices for one shard of each group without parity, but not for all shards.
 func TestWeakestGroupsAreRebuiltFirst(t *testing.T) {
 	for name, fail := range map[string]func(*sim){
@@ -117,9 +95,14 @@ func TestWeakestGroupsAreRebuiltFirst(t *testing.T) {
 				c.settle()
 			}
 		},
-		"two nodes": func(c *sim) {
+		"two removed nodes": func(c *sim) {
 			c.fillTo(0.9)
 			c.setNodes(cfs.StateOut, func(n cfs.Node) bool { return n.ID == 1 || n.ID == 12 })
+			for _, d := range c.m.Devices {
+				if d.State == cfs.StateOut {
+					c.lose(d.ID)
+				}
+			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -115,7 +115,9 @@ func (d *device) idle() bool { return d.job == nil || d.job.State == cfs.JobDone
 func (c *cluster) underfull() func(*device) bool {
 	if !c.scattered {
 		return func(d *device) bool {
-			return d.idle() && (d.job == nil || d.job.Kind != cfs.JobRebalance) && d.load() <= newDeviceLoad
+			// A device that returns during its rebuild has lost only some of its slots.
+			returned := d.job != nil && d.job.Kind == cfs.JobRebuild
+			return d.idle() && (returned || (d.job == nil || d.job.Kind != cfs.JobRebalance) && d.load() <= newDeviceLoad)
 		}
 	}
 	var all device

@@ -60,7 +60,7 @@ func (c *cluster) slotLimits() (full, reopen uint64) {
 
 // surplusGroups returns the smallest spare groups beyond maxSpareGroups.
 func (c *cluster) surplusGroups() []*group {
-	if !c.scattered || c.anyDown() || c.anyAwaited() {
+	if !c.scattered || c.anyDown() || slices.ContainsFunc(c.devices, func(d *device) bool { return d.awaited && d.planned > 0 }) {
 		return nil
 	}
 	_, reopen := c.slotLimits()

@@ -37,16 +37,15 @@ func (s Shortage) String() string {
 }
 
 // FindShortage plans the running rebuilds and drains to their end, and returns the space that they
-// lack. It ignores the rebuilds that wait for a failure domain (Outages).
+// lack. It ignores the rebuilds that leave users a reserve (FindDeferral).
 func FindShortage(m *cfs.Map, usage Usage) (s Shortage) {
 	if !slices.ContainsFunc(m.Jobs, evacuates) {
 		return s
 	}
-	down := downDomains(m)
-	if !slices.ContainsFunc(newClusterIn(m, usage, down).devices, func(d *device) bool { return d.evacuating() && !d.awaited }) {
+	if !slices.ContainsFunc(newCluster(m, usage).devices, func(d *device) bool { return d.evacuating() && !d.awaited }) {
 		return s
 	}
-	c := planFills(m, usage, down)
+	c := planFills(m, usage)
 	restriped, added := map[*group]bool{}, map[cfs.DeviceID]uint64{}
 	var narrowing []cfs.DeviceID
 	for v := range c.waitingSlots {
@@ -61,7 +60,7 @@ func FindShortage(m *cfs.Map, usage Usage) (s Shortage) {
 			break
 		}
 		s.SlotBytes = max(s.SlotBytes, largest)
-		next = planFills(withReplacements(m, added), usage, down)
+		next = planFills(withReplacements(m, added), usage)
 	}
 	for id, n := range added {
 		s.Devices, s.Bytes = append(s.Devices, id), s.Bytes+n

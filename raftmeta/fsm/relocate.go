@@ -49,7 +49,7 @@ func (p *RestripePolicy) groupsToLeave(m *cfs.Map) map[cfs.PGID]urgency {
 		case g.Writable && !detours[g.ID]:
 		case g.Key != m.Encryption.Key && !p.degraded && !p.cramped && !narrowed && !p.reclaimHeld:
 			leave[g.ID] = moves
-		case p.stranded[g.ID] || !p.cramped && g.Protection().Less(p.weakest):
+		case p.stranded[g.ID] || !p.cramped && g.Protection().Less(p.weakest) && p.mayRewrite(g.Geometry):
 			leave[g.ID] = movesIfShared
 		case p.lesser[g.ID] && !p.cramped:
 			leave[g.ID] = movesIfCheaper

@@ -90,26 +90,33 @@ func (qr *querier) restripePolicy(m *cfs.Map) *RestripePolicy {
 	}
 	p.small, p.weakest = cmp.Or(p.small, p.best), weakest
 	p.degraded = weakest.Less(layout.Target(m).Protection())
+	total, free := layout.Space(m, usage)
+	p.spare = layout.Spare(free, total)
 	crowded := crowdedDevices(m, usage)
 	p.confined = map[cfs.PGID]bool{}
 	for _, g := range m.Groups {
 		safety := g.Protection()
 		narrower := g.Geometry.K < p.best.K && g.Geometry != cfs.Geo1p2
 		p.confined[g.ID] = narrower && !spansAll(&g, crowded)
-		p.lesser[g.ID] = safety.Less(weakest) || narrower && !p.confined[g.ID] && !(p.degraded && weakest.Less(safety))
+		p.lesser[g.ID] = safety.Less(weakest) && p.mayRewrite(g.Geometry) || narrower && !p.confined[g.ID] && !(p.degraded && weakest.Less(safety))
 	}
-	total, free := layout.Space(m, usage)
 	p.tolerated = max(leastTolerated, free/max((total-free)/(100*tolerance), 1))
-	p.spare = layout.Spare(free, total)
 	p.cramped = !layout.WorthNarrowing(free, total)
 	p.size, p.reclaimHeld = uint64(p.best.MaxData()), m.Settings.ReclaimHeld
 	p.inlineFull = qr.Counter(schema.InlineBytes) > qr.config().InlineLimit()/2
-	p.Steady = p.size > 0 && !p.cramped && !p.inlineFull && p.tolerated >= sparseRatio &&
+	deferred := slices.ContainsFunc(usage, func(u cfs.GroupUsage) bool { return !p.mayRewrite(p.geometry[u.PG]) })
+	p.Steady = p.size > 0 && !p.cramped && !deferred && !p.inlineFull && p.tolerated >= sparseRatio &&
 		!slices.ContainsFunc(usage, func(u cfs.GroupUsage) bool { return p.lesser[u.PG] || p.stranded[u.PG] })
 	if p.size > 0 && qr.features().volumes {
 		p.leave = p.groupsToLeave(m)
 	}
 	return p
+}
+
+// mayRewrite reports whether optional work may rewrite stripes of a geometry. Data that would grow
+// waits while only the users' reserve is free.
+func (p *RestripePolicy) mayRewrite(g cfs.Geometry) bool {
+	return p.spare > 0 || p.best.Total()*int(g.K) <= g.Total()*int(p.best.K)
 }
 
 // crowdedDevices returns the devices that are in a writable group although they are nearly full.

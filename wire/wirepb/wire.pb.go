@@ -6643,17 +6643,19 @@ func (x *Settings) GetBufferSharedWrites() bool {
 }
 
 type Job struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Device        uint32                 `protobuf:"varint,1,opt,name=device,proto3" json:"device,omitempty"`
-	Kind          uint32                 `protobuf:"varint,2,opt,name=kind,proto3" json:"kind,omitempty"`
-	State         uint32                 `protobuf:"varint,3,opt,name=state,proto3" json:"state,omitempty"`
-	RateBytes     uint64                 `protobuf:"varint,4,opt,name=rate_bytes,json=rateBytes,proto3" json:"rate_bytes,omitempty"`
-	DoneBytes     uint64                 `protobuf:"varint,5,opt,name=done_bytes,json=doneBytes,proto3" json:"done_bytes,omitempty"`
-	TotalBytes    uint64                 `protobuf:"varint,6,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
-	StartedNs     int64                  `protobuf:"fixed64,7,opt,name=started_ns,json=startedNs,proto3" json:"started_ns,omitempty"`
-	ChangedNs     int64                  `protobuf:"fixed64,8,opt,name=changed_ns,json=changedNs,proto3" json:"changed_ns,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state                protoimpl.MessageState `protogen:"open.v1"`
+	Device               uint32                 `protobuf:"varint,1,opt,name=device,proto3" json:"device,omitempty"`
+	Kind                 uint32                 `protobuf:"varint,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	State                uint32                 `protobuf:"varint,3,opt,name=state,proto3" json:"state,omitempty"`
+	RateBytes            uint64                 `protobuf:"varint,4,opt,name=rate_bytes,json=rateBytes,proto3" json:"rate_bytes,omitempty"`
+	DoneBytes            uint64                 `protobuf:"varint,5,opt,name=done_bytes,json=doneBytes,proto3" json:"done_bytes,omitempty"`
+	TotalBytes           uint64                 `protobuf:"varint,6,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	StartedNs            int64                  `protobuf:"fixed64,7,opt,name=started_ns,json=startedNs,proto3" json:"started_ns,omitempty"`
+	ChangedNs            int64                  `protobuf:"fixed64,8,opt,name=changed_ns,json=changedNs,proto3" json:"changed_ns,omitempty"`
+	ReserveFreeBytes     uint64                 `protobuf:"varint,9,opt,name=reserve_free_bytes,json=reserveFreeBytes,proto3" json:"reserve_free_bytes,omitempty"`
+	ReserveCapacityBytes uint64                 `protobuf:"varint,10,opt,name=reserve_capacity_bytes,json=reserveCapacityBytes,proto3" json:"reserve_capacity_bytes,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
@@ -6742,6 +6744,20 @@ func (x *Job) GetChangedNs() int64 {
 	return 0
 }
 
+func (x *Job) GetReserveFreeBytes() uint64 {
+	if x != nil {
+		return x.ReserveFreeBytes
+	}
+	return 0
+}
+
+func (x *Job) GetReserveCapacityBytes() uint64 {
+	if x != nil {
+		return x.ReserveCapacityBytes
+	}
+	return 0
+}
+
 // Heartbeat keeps a session or a node alive; the leader answers it.
 type Heartbeat struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
@@ -6770,6 +6786,7 @@ type Heartbeat struct {
 	Loss              *Loss                  `protobuf:"bytes,24,opt,name=loss,proto3" json:"loss,omitempty"`                                                       // from a client
 	MappedFiles       []*MappedFile          `protobuf:"bytes,41,rep,name=mapped_files,json=mappedFiles,proto3" json:"mapped_files,omitempty"`                      // from a client
 	MountRecovery     *MountRecovery         `protobuf:"bytes,40,opt,name=mount_recovery,json=mountRecovery,proto3" json:"mount_recovery,omitempty"`                // from a client, for some seconds after it has recovered a mount with losses
+	BackupsGiveWay    bool                   `protobuf:"varint,42,opt,name=backups_give_way,json=backupsGiveWay,proto3" json:"backups_give_way,omitempty"`          // from a server: it would replace the scheduled backups to free space
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -6977,6 +6994,13 @@ func (x *Heartbeat) GetMountRecovery() *MountRecovery {
 		return x.MountRecovery
 	}
 	return nil
+}
+
+func (x *Heartbeat) GetBackupsGiveWay() bool {
+	if x != nil {
+		return x.BackupsGiveWay
+	}
+	return false
 }
 
 // MountRecovery counts what a mount lost with its daemon. If both are 0, the losses are unknown.
@@ -8770,6 +8794,7 @@ type StatusReply struct {
 	GrantFaults      []*GrantFault      `protobuf:"bytes,50,rep,name=grant_faults,json=grantFaults,proto3" json:"grant_faults,omitempty"`                // the first few of each kind
 	GrantFaultCount  uint32             `protobuf:"varint,51,opt,name=grant_fault_count,json=grantFaultCount,proto3" json:"grant_fault_count,omitempty"`
 	EndingTokens     []*EndingToken     `protobuf:"bytes,52,rep,name=ending_tokens,json=endingTokens,proto3" json:"ending_tokens,omitempty"` // the first few
+	WriteSpace       *WriteSpace        `protobuf:"bytes,53,opt,name=write_space,json=writeSpace,proto3" json:"write_space,omitempty"`       // absent from an older leader
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -9035,6 +9060,82 @@ func (x *StatusReply) GetEndingTokens() []*EndingToken {
 	return nil
 }
 
+func (x *StatusReply) GetWriteSpace() *WriteSpace {
+	if x != nil {
+		return x.WriteSpace
+	}
+	return nil
+}
+
+// WriteSpace is the state by which the leader grants and refuses space to writers.
+type WriteSpace struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Full          bool                   `protobuf:"varint,1,opt,name=full,proto3" json:"full,omitempty"`
+	FreeBytes     uint64                 `protobuf:"varint,2,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`          // of file data, on the devices that take writes now
+	RefusedBytes  uint64                 `protobuf:"varint,3,opt,name=refused_bytes,json=refusedBytes,proto3" json:"refused_bytes,omitempty"` // the need that it last refused, in bytes of shards; 0 if none
+	RefusedAgoMs  uint64                 `protobuf:"varint,4,opt,name=refused_ago_ms,json=refusedAgoMs,proto3" json:"refused_ago_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WriteSpace) Reset() {
+	*x = WriteSpace{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WriteSpace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WriteSpace) ProtoMessage() {}
+
+func (x *WriteSpace) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WriteSpace.ProtoReflect.Descriptor instead.
+func (*WriteSpace) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
+}
+
+func (x *WriteSpace) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
+}
+
+func (x *WriteSpace) GetFreeBytes() uint64 {
+	if x != nil {
+		return x.FreeBytes
+	}
+	return 0
+}
+
+func (x *WriteSpace) GetRefusedBytes() uint64 {
+	if x != nil {
+		return x.RefusedBytes
+	}
+	return 0
+}
+
+func (x *WriteSpace) GetRefusedAgoMs() uint64 {
+	if x != nil {
+		return x.RefusedAgoMs
+	}
+	return 0
+}
+
 // The last complete backup of file data. It is empty if there is none.
 type FileBackup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -9046,7 +9147,7 @@ type FileBackup struct {
 
 func (x *FileBackup) Reset() {
 	*x = FileBackup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9058,7 +9159,7 @@ func (x *FileBackup) String() string {
 func (*FileBackup) ProtoMessage() {}
 
 func (x *FileBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9071,7 +9172,7 @@ func (x *FileBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileBackup.ProtoReflect.Descriptor instead.
 func (*FileBackup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *FileBackup) GetCreatedNs() int64 {
@@ -9116,7 +9217,7 @@ type Admin struct {
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9128,7 +9229,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9141,7 +9242,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -9282,7 +9383,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9294,7 +9395,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9307,7 +9408,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -9353,7 +9454,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9365,7 +9466,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9378,7 +9479,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -9437,7 +9538,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9449,7 +9550,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9462,7 +9563,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *OpStats) GetName() string {
@@ -9510,7 +9611,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9522,7 +9623,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9535,7 +9636,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -9565,7 +9666,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9577,7 +9678,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9590,7 +9691,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -9631,7 +9732,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9643,7 +9744,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9656,7 +9757,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -9676,7 +9777,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9688,7 +9789,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9701,7 +9802,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -9735,7 +9836,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9747,7 +9848,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9760,7 +9861,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -9833,7 +9934,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9845,7 +9946,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9858,7 +9959,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *OpStage) GetName() string {
@@ -9922,7 +10023,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9934,7 +10035,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9947,7 +10048,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -10082,7 +10183,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10094,7 +10195,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10107,7 +10208,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *HostReport) GetVolatileStorage() []byte {
@@ -10148,7 +10249,7 @@ type RoundTrip struct {
 
 func (x *RoundTrip) Reset() {
 	*x = RoundTrip{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10160,7 +10261,7 @@ func (x *RoundTrip) String() string {
 func (*RoundTrip) ProtoMessage() {}
 
 func (x *RoundTrip) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10173,7 +10274,7 @@ func (x *RoundTrip) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoundTrip.ProtoReflect.Descriptor instead.
 func (*RoundTrip) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *RoundTrip) GetNode() uint32 {
@@ -10203,7 +10304,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10215,7 +10316,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10228,7 +10329,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -10285,13 +10386,14 @@ type DeviceInfo struct {
 	CriticalWarning     uint32                 `protobuf:"varint,30,opt,name=critical_warning,json=criticalWarning,proto3" json:"critical_warning,omitempty"`               // the bits of its SMART log
 	ServiceNs           uint64                 `protobuf:"varint,31,opt,name=service_ns,json=serviceNs,proto3" json:"service_ns,omitempty"`                                 // its busy time for each unit of work; 0 if unknown
 	MissingFastPaths    []string               `protobuf:"bytes,32,rep,name=missing_fast_paths,json=missingFastPaths,proto3" json:"missing_fast_paths,omitempty"`
+	BadShards           []*ShardInfo           `protobuf:"bytes,33,rep,name=bad_shards,json=badShards,proto3" json:"bad_shards,omitempty"` // those of unrepaired that are known to be damaged or missing; only key and pg are set
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10303,7 +10405,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10316,7 +10418,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -10487,6 +10589,13 @@ func (x *DeviceInfo) GetMissingFastPaths() []string {
 	return nil
 }
 
+func (x *DeviceInfo) GetBadShards() []*ShardInfo {
+	if x != nil {
+		return x.BadShards
+	}
+	return nil
+}
+
 // ReportShard tells a server that a reader found a shard damaged; the server looks for itself.
 type ReportShard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10499,7 +10608,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10511,7 +10620,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10524,7 +10633,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -10560,7 +10669,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10572,7 +10681,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10585,7 +10694,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Check) GetId() uint64 {
@@ -10612,7 +10721,7 @@ type Restripe struct {
 
 func (x *Restripe) Reset() {
 	*x = Restripe{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10624,7 +10733,7 @@ func (x *Restripe) String() string {
 func (*Restripe) ProtoMessage() {}
 
 func (x *Restripe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10637,7 +10746,7 @@ func (x *Restripe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restripe.ProtoReflect.Descriptor instead.
 func (*Restripe) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Restripe) GetWindow() *Window {
@@ -10656,7 +10765,7 @@ type RestripeReply struct {
 
 func (x *RestripeReply) Reset() {
 	*x = RestripeReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10668,7 +10777,7 @@ func (x *RestripeReply) String() string {
 func (*RestripeReply) ProtoMessage() {}
 
 func (x *RestripeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10681,7 +10790,7 @@ func (x *RestripeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestripeReply.ProtoReflect.Descriptor instead.
 func (*RestripeReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *RestripeReply) GetRewritten() bool {
@@ -10707,7 +10816,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10719,7 +10828,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10732,7 +10841,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -10802,7 +10911,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10814,7 +10923,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10827,7 +10936,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -10897,7 +11006,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10909,7 +11018,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10922,7 +11031,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -10992,7 +11101,7 @@ type SnapshotReply struct {
 
 func (x *SnapshotReply) Reset() {
 	*x = SnapshotReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11004,7 +11113,7 @@ func (x *SnapshotReply) String() string {
 func (*SnapshotReply) ProtoMessage() {}
 
 func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11017,7 +11126,7 @@ func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReply.ProtoReflect.Descriptor instead.
 func (*SnapshotReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *SnapshotReply) GetWindow() uint32 {
@@ -11038,7 +11147,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11050,7 +11159,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11063,7 +11172,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -11101,7 +11210,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11113,7 +11222,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11126,7 +11235,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -11180,7 +11289,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11192,7 +11301,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11205,7 +11314,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -11266,7 +11375,7 @@ type ShardRange struct {
 
 func (x *ShardRange) Reset() {
 	*x = ShardRange{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11278,7 +11387,7 @@ func (x *ShardRange) String() string {
 func (*ShardRange) ProtoMessage() {}
 
 func (x *ShardRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11291,7 +11400,7 @@ func (x *ShardRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRange.ProtoReflect.Descriptor instead.
 func (*ShardRange) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ShardRange) GetDevice() uint32 {
@@ -11355,7 +11464,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11367,7 +11476,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11380,7 +11489,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -11407,7 +11516,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11419,7 +11528,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11432,7 +11541,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -11460,7 +11569,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11472,7 +11581,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11485,7 +11594,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -11521,7 +11630,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11533,7 +11642,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11546,7 +11655,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -11587,7 +11696,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11599,7 +11708,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11612,7 +11721,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -11642,7 +11751,7 @@ type SessionFault struct {
 
 func (x *SessionFault) Reset() {
 	*x = SessionFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11654,7 +11763,7 @@ func (x *SessionFault) String() string {
 func (*SessionFault) ProtoMessage() {}
 
 func (x *SessionFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11667,7 +11776,7 @@ func (x *SessionFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
 func (*SessionFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *SessionFault) GetSession() uint64 {
@@ -11709,7 +11818,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11721,7 +11830,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11734,7 +11843,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *FetchState) GetPiece() uint64 {
@@ -11763,7 +11872,7 @@ type ScheduleFailure struct {
 
 func (x *ScheduleFailure) Reset() {
 	*x = ScheduleFailure{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11775,7 +11884,7 @@ func (x *ScheduleFailure) String() string {
 func (*ScheduleFailure) ProtoMessage() {}
 
 func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11788,7 +11897,7 @@ func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
 func (*ScheduleFailure) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{131}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ScheduleFailure) GetPath() []byte {
@@ -11824,7 +11933,7 @@ type Mute struct {
 
 func (x *Mute) Reset() {
 	*x = Mute{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11836,7 +11945,7 @@ func (x *Mute) String() string {
 func (*Mute) ProtoMessage() {}
 
 func (x *Mute) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11849,7 +11958,7 @@ func (x *Mute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mute.ProtoReflect.Descriptor instead.
 func (*Mute) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{132}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *Mute) GetCode() string {
@@ -12505,7 +12614,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"replicated\x12\x12\n" +
 	"\x04site\x18\x06 \x01(\rR\x04site\x12\x1b\n" +
 	"\tread_only\x18\a \x01(\bR\breadOnly\x120\n" +
-	"\x14buffer_shared_writes\x18\b \x01(\bR\x12bufferSharedWrites\"\xe4\x01\n" +
+	"\x14buffer_shared_writes\x18\b \x01(\bR\x12bufferSharedWrites\"\xc8\x02\n" +
 	"\x03Job\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x14\n" +
@@ -12519,7 +12628,10 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"started_ns\x18\a \x01(\x10R\tstartedNs\x12\x1d\n" +
 	"\n" +
-	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xfa\a\n" +
+	"changed_ns\x18\b \x01(\x10R\tchangedNs\x12,\n" +
+	"\x12reserve_free_bytes\x18\t \x01(\x04R\x10reserveFreeBytes\x124\n" +
+	"\x16reserve_capacity_bytes\x18\n" +
+	" \x01(\x04R\x14reserveCapacityBytes\"\xa4\b\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12'\n" +
 	"\x04node\x18\x02 \x01(\v2\x13.claudefs.wire.NodeR\x04node\x12/\n" +
@@ -12549,7 +12661,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06replay\x18\x17 \x01(\v2\x15.claudefs.wire.ReplayR\x06replay\x12'\n" +
 	"\x04loss\x18\x18 \x01(\v2\x13.claudefs.wire.LossR\x04loss\x12<\n" +
 	"\fmapped_files\x18) \x03(\v2\x19.claudefs.wire.MappedFileR\vmappedFiles\x12C\n" +
-	"\x0emount_recovery\x18( \x01(\v2\x1c.claudefs.wire.MountRecoveryR\rmountRecovery\"O\n" +
+	"\x0emount_recovery\x18( \x01(\v2\x1c.claudefs.wire.MountRecoveryR\rmountRecovery\x12(\n" +
+	"\x10backups_give_way\x18* \x01(\bR\x0ebackupsGiveWay\"O\n" +
 	"\rMountRecovery\x12\x1f\n" +
 	"\vlost_inodes\x18\x01 \x01(\rR\n" +
 	"lostInodes\x12\x1d\n" +
@@ -12718,8 +12831,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05users\x18\x02 \x03(\rR\x05users\x12\x16\n" +
 	"\x06claims\x18\x03 \x03(\x06R\x06claims\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05brief\x18\x01 \x01(\bR\x05brief\"\xf9\n" +
-	"\n" +
+	"\x05brief\x18\x01 \x01(\bR\x05brief\"\xb5\v\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -12760,7 +12872,16 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x11schedule_failures\x18\x18 \x03(\v2\x1e.claudefs.wire.ScheduleFailureR\x10scheduleFailures\x12<\n" +
 	"\fgrant_faults\x182 \x03(\v2\x19.claudefs.wire.GrantFaultR\vgrantFaults\x12*\n" +
 	"\x11grant_fault_count\x183 \x01(\rR\x0fgrantFaultCount\x12?\n" +
-	"\rending_tokens\x184 \x03(\v2\x1a.claudefs.wire.EndingTokenR\fendingTokens\"?\n" +
+	"\rending_tokens\x184 \x03(\v2\x1a.claudefs.wire.EndingTokenR\fendingTokens\x12:\n" +
+	"\vwrite_space\x185 \x01(\v2\x19.claudefs.wire.WriteSpaceR\n" +
+	"writeSpace\"\x8a\x01\n" +
+	"\n" +
+	"WriteSpace\x12\x12\n" +
+	"\x04full\x18\x01 \x01(\bR\x04full\x12\x1d\n" +
+	"\n" +
+	"free_bytes\x18\x02 \x01(\x04R\tfreeBytes\x12#\n" +
+	"\rrefused_bytes\x18\x03 \x01(\x04R\frefusedBytes\x12$\n" +
+	"\x0erefused_ago_ms\x18\x04 \x01(\x04R\frefusedAgoMs\"?\n" +
 	"\n" +
 	"FileBackup\x12\x1d\n" +
 	"\n" +
@@ -12867,7 +12988,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x18\n" +
-	"\aawaited\x18\x04 \x01(\bR\aawaited\"\xab\x06\n" +
+	"\aawaited\x18\x04 \x01(\bR\aawaited\"\xe4\x06\n" +
 	"\n" +
 	"DeviceInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
@@ -12900,7 +13021,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x10critical_warning\x18\x1e \x01(\rR\x0fcriticalWarning\x12\x1d\n" +
 	"\n" +
 	"service_ns\x18\x1f \x01(\x04R\tserviceNs\x12,\n" +
-	"\x12missing_fast_paths\x18  \x03(\tR\x10missingFastPaths\"h\n" +
+	"\x12missing_fast_paths\x18  \x03(\tR\x10missingFastPaths\x127\n" +
+	"\n" +
+	"bad_shards\x18! \x03(\v2\x18.claudefs.wire.ShardInfoR\tbadShards\"h\n" +
 	"\vReportShard\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12)\n" +
 	"\x03key\x18\x02 \x01(\v2\x17.claudefs.wire.ShardKeyR\x03key\x12\x16\n" +
@@ -13025,7 +13148,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 133)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 134)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),      // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),          // 1: claudefs.wire.Backup.Action
@@ -13126,46 +13249,47 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*Breaks)(nil),              // 96: claudefs.wire.Breaks
 	(*StatusRequest)(nil),       // 97: claudefs.wire.StatusRequest
 	(*StatusReply)(nil),         // 98: claudefs.wire.StatusReply
-	(*FileBackup)(nil),          // 99: claudefs.wire.FileBackup
-	(*Admin)(nil),               // 100: claudefs.wire.Admin
-	(*AdminReply)(nil),          // 101: claudefs.wire.AdminReply
-	(*TopReply)(nil),            // 102: claudefs.wire.TopReply
-	(*OpStats)(nil),             // 103: claudefs.wire.OpStats
-	(*HotDir)(nil),              // 104: claudefs.wire.HotDir
-	(*Trace)(nil),               // 105: claudefs.wire.Trace
-	(*Slow)(nil),                // 106: claudefs.wire.Slow
-	(*SlowOp)(nil),              // 107: claudefs.wire.SlowOp
-	(*OpRecord)(nil),            // 108: claudefs.wire.OpRecord
-	(*OpStage)(nil),             // 109: claudefs.wire.OpStage
-	(*InspectReply)(nil),        // 110: claudefs.wire.InspectReply
-	(*HostReport)(nil),          // 111: claudefs.wire.HostReport
-	(*RoundTrip)(nil),           // 112: claudefs.wire.RoundTrip
-	(*FailedDevice)(nil),        // 113: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),          // 114: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),         // 115: claudefs.wire.ReportShard
-	(*Check)(nil),               // 116: claudefs.wire.Check
-	(*Restripe)(nil),            // 117: claudefs.wire.Restripe
-	(*RestripeReply)(nil),       // 118: claudefs.wire.RestripeReply
-	(*CheckReply)(nil),          // 119: claudefs.wire.CheckReply
-	(*Raft)(nil),                // 120: claudefs.wire.Raft
-	(*Snapshot)(nil),            // 121: claudefs.wire.Snapshot
-	(*SnapshotReply)(nil),       // 122: claudefs.wire.SnapshotReply
-	(*ShardKey)(nil),            // 123: claudefs.wire.ShardKey
-	(*PutShard)(nil),            // 124: claudefs.wire.PutShard
-	(*GetShard)(nil),            // 125: claudefs.wire.GetShard
-	(*ShardRange)(nil),          // 126: claudefs.wire.ShardRange
-	(*GetShardReply)(nil),       // 127: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),        // 128: claudefs.wire.DeleteShards
-	(*ListShards)(nil),          // 129: claudefs.wire.ListShards
-	(*ShardInfo)(nil),           // 130: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil),     // 131: claudefs.wire.ListShardsReply
-	(*SessionFault)(nil),        // 132: claudefs.wire.SessionFault
-	(*FetchState)(nil),          // 133: claudefs.wire.FetchState
-	(*ScheduleFailure)(nil),     // 134: claudefs.wire.ScheduleFailure
-	(*Mute)(nil),                // 135: claudefs.wire.Mute
-	(*Activity)(nil),            // 136: claudefs.wire.Activity
-	(*Outage)(nil),              // 137: claudefs.wire.Outage
-	(*Part)(nil),                // 138: claudefs.wire.Part
+	(*WriteSpace)(nil),          // 99: claudefs.wire.WriteSpace
+	(*FileBackup)(nil),          // 100: claudefs.wire.FileBackup
+	(*Admin)(nil),               // 101: claudefs.wire.Admin
+	(*AdminReply)(nil),          // 102: claudefs.wire.AdminReply
+	(*TopReply)(nil),            // 103: claudefs.wire.TopReply
+	(*OpStats)(nil),             // 104: claudefs.wire.OpStats
+	(*HotDir)(nil),              // 105: claudefs.wire.HotDir
+	(*Trace)(nil),               // 106: claudefs.wire.Trace
+	(*Slow)(nil),                // 107: claudefs.wire.Slow
+	(*SlowOp)(nil),              // 108: claudefs.wire.SlowOp
+	(*OpRecord)(nil),            // 109: claudefs.wire.OpRecord
+	(*OpStage)(nil),             // 110: claudefs.wire.OpStage
+	(*InspectReply)(nil),        // 111: claudefs.wire.InspectReply
+	(*HostReport)(nil),          // 112: claudefs.wire.HostReport
+	(*RoundTrip)(nil),           // 113: claudefs.wire.RoundTrip
+	(*FailedDevice)(nil),        // 114: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),          // 115: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),         // 116: claudefs.wire.ReportShard
+	(*Check)(nil),               // 117: claudefs.wire.Check
+	(*Restripe)(nil),            // 118: claudefs.wire.Restripe
+	(*RestripeReply)(nil),       // 119: claudefs.wire.RestripeReply
+	(*CheckReply)(nil),          // 120: claudefs.wire.CheckReply
+	(*Raft)(nil),                // 121: claudefs.wire.Raft
+	(*Snapshot)(nil),            // 122: claudefs.wire.Snapshot
+	(*SnapshotReply)(nil),       // 123: claudefs.wire.SnapshotReply
+	(*ShardKey)(nil),            // 124: claudefs.wire.ShardKey
+	(*PutShard)(nil),            // 125: claudefs.wire.PutShard
+	(*GetShard)(nil),            // 126: claudefs.wire.GetShard
+	(*ShardRange)(nil),          // 127: claudefs.wire.ShardRange
+	(*GetShardReply)(nil),       // 128: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),        // 129: claudefs.wire.DeleteShards
+	(*ListShards)(nil),          // 130: claudefs.wire.ListShards
+	(*ShardInfo)(nil),           // 131: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil),     // 132: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),        // 133: claudefs.wire.SessionFault
+	(*FetchState)(nil),          // 134: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil),     // 135: claudefs.wire.ScheduleFailure
+	(*Mute)(nil),                // 136: claudefs.wire.Mute
+	(*Activity)(nil),            // 137: claudefs.wire.Activity
+	(*Outage)(nil),              // 138: claudefs.wire.Outage
+	(*Part)(nil),                // 139: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
@@ -13268,7 +13392,7 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	74,  // 97: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
 	87,  // 98: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
 	52,  // 99: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	136, // 100: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	137, // 100: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
 	94,  // 101: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
 	93,  // 102: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
 	95,  // 103: claudefs.wire.Heartbeat.mapped_files:type_name -> claudefs.wire.MappedFile
@@ -13291,45 +13415,47 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	21,  // 120: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
 	19,  // 121: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
 	74,  // 122: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	99,  // 123: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	135, // 124: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
-	132, // 125: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	100, // 123: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
+	136, // 124: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
+	133, // 125: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
 	93,  // 126: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
 	95,  // 127: claudefs.wire.StatusReply.mapped_files:type_name -> claudefs.wire.MappedFile
-	137, // 128: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	138, // 128: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
 	14,  // 129: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
-	134, // 130: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	135, // 130: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
 	59,  // 131: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
 	58,  // 132: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
-	54,  // 133: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
-	52,  // 134: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
-	103, // 135: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	104, // 136: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	103, // 137: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	107, // 138: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	108, // 139: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	109, // 140: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	114, // 141: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	91,  // 142: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	113, // 143: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	138, // 144: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	111, // 145: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
-	112, // 146: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
-	123, // 147: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	18,  // 148: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	123, // 149: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	123, // 150: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	126, // 151: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
-	123, // 152: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	123, // 153: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	123, // 154: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	130, // 155: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	90,  // 156: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	157, // [157:157] is the sub-list for method output_type
-	157, // [157:157] is the sub-list for method input_type
-	157, // [157:157] is the sub-list for extension type_name
-	157, // [157:157] is the sub-list for extension extendee
-	0,   // [0:157] is the sub-list for field type_name
+	99,  // 133: claudefs.wire.StatusReply.write_space:type_name -> claudefs.wire.WriteSpace
+	54,  // 134: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	52,  // 135: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	104, // 136: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	105, // 137: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	104, // 138: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	108, // 139: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	109, // 140: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	110, // 141: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	115, // 142: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	91,  // 143: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	114, // 144: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	139, // 145: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	112, // 146: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
+	113, // 147: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
+	131, // 148: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
+	124, // 149: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	18,  // 150: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	124, // 151: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	124, // 152: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	127, // 153: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
+	124, // 154: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	124, // 155: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	124, // 156: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	131, // 157: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	90,  // 158: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	159, // [159:159] is the sub-list for method output_type
+	159, // [159:159] is the sub-list for method input_type
+	159, // [159:159] is the sub-list for extension type_name
+	159, // [159:159] is the sub-list for extension extendee
+	0,   // [0:159] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -13345,7 +13471,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   133,
+			NumMessages:   134,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

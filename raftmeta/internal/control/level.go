@@ -56,7 +56,7 @@ func CheckLevel(c *cfs.Command, level cfs.Level) error {
 		if op.Kind == cfs.OpSetVolume && op.Flags != 0 || op.Attr.Scratch || op.Attr.LeftOut || op.Enrolled.Token != "" {
 			need = max(need, cfs.LevelPolicies)
 		}
-		if op.Claimant != cfs.AnyUser {
+		if op.Claimant != cfs.AnyUser || op.Job.Reserve != (cfs.Reserve{}) {
 			need = max(need, cfs.LevelContainment)
 		}
 		if need > level {

@@ -142,6 +142,10 @@ func EncodeJob(j *cfs.Job) []byte {
 	e.u64(j.TotalBytes)
 	e.u64(uint64(j.StartedNS))
 	e.u64(uint64(j.ChangedNS))
+	if j.Reserve.Recorded() {
+		e.u64(j.Reserve.FreeBytes)
+		e.u64(j.Reserve.CapacityBytes)
+	}
 	return e.b
 }
 
@@ -150,6 +154,10 @@ func DecodeJob(b []byte) (*cfs.Job, bool) {
 	d := newDecoder(b)
 	j := &cfs.Job{Device: cfs.DeviceID(d.u32()), Kind: cfs.JobKind(d.u8()), State: cfs.JobState(d.u8()), RateBytes: d.u64(), DoneBytes: d.u64(),
 		TotalBytes: d.u64(), StartedNS: int64(d.u64()), ChangedNS: int64(d.u64())}
+	if len(d.b) > 0 {
+		j.Reserve = cfs.Reserve{FreeBytes: d.u64(), CapacityBytes: d.u64()}
+		d.bad = d.bad || !j.Reserve.Recorded()
+	}
 	return j, d.ok()
 }
 

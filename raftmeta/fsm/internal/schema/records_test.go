@@ -50,7 +50,8 @@ func forms() []form {
 		{"device", recoder(DecodeDevice, EncodeDevice), [][]byte{EncodeDevice(&cfs.Device{ID: 1, UUID: cfs.UUID{1, 15: 2}, State: cfs.StateUp, Capacity: 3, FeedPos: 4})}},
 		{"device with flags", recoder(DecodeDevice, EncodeDevice), [][]byte{EncodeDevice(&cfs.Device{ID: 1, State: cfs.StateDown, Draining: true}),
 			EncodeDevice(&cfs.Device{ID: 1, State: cfs.StateUp, Full: true}), EncodeDevice(&cfs.Device{ID: 1, State: cfs.StateUp, Full: true, Draining: true})}},
-		{"job", recoder(DecodeJob, EncodeJob), [][]byte{EncodeJob(&cfs.Job{Device: 1, Kind: cfs.JobDrain, State: cfs.JobPaused, RateBytes: 2, DoneBytes: 3, TotalBytes: 4, StartedNS: 5, ChangedNS: -6})}},
+		{"job", recoder(DecodeJob, EncodeJob), [][]byte{EncodeJob(&cfs.Job{Device: 1, Kind: cfs.JobDrain, State: cfs.JobPaused, RateBytes: 2, DoneBytes: 3, TotalBytes: 4, StartedNS: 5, ChangedNS: -6}),
+			EncodeJob(&cfs.Job{Device: 1, Kind: cfs.JobRebuild, State: cfs.JobRunning, Reserve: cfs.Reserve{FreeBytes: 7, CapacityBytes: 8}})}},
 		{"change", recoder(func(b []byte) (*ChangeRow, bool) { return DecodeChange(ChangeKey(3, 1), b) }, EncodeChange), [][]byte{
 			EncodeChange(&ChangeRow{Change: cfs.Change{Kind: cfs.OpWrite, TimeNS: -1, Session: 2, UID: 3, GID: 4, Ino: 5, Flags: 6, Mask: 7, Attr: attr, Was: 8,
 				Extents: []cfs.Extent{{Off: 1, Len: 2, Kind: cfs.ExtentHole}, inline(9, "bytes"), {Off: 20, Len: 3, Kind: cfs.ExtentUnwritten},
