@@ -377,6 +377,9 @@ func (h *Health) checkDeviceFailures(s *conn.State, server conn.Inspection) {
 func (h *Health) checkDamage(s *conn.State, server conn.Inspection) {
 	for _, d := range server.Reply.GetDevices() {
 		id, shards := cfs.DeviceID(d.Id), units.Count(d.Unrepaired, "damaged shard")
+		if d.Unrepaired >= cfs.MaxUnrepaired {
+			shards = "at least " + shards
+		}
 		onlyCopy := func(g cfs.PG) bool {
 			return g.Geometry.M == 0 && s.Usage[g.ID].Stripes > 0 && g.Slots[0].Device == id
 		}

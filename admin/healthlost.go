@@ -55,15 +55,19 @@ func (l *dataLoss) includes(id cfs.PGID) bool {
 // checkLoss reports lost data. The sizes are those of whole groups, so they are upper bounds.
 func (h *Health) checkLoss(v *survey) {
 	var bytes uint64
+	cause := "too many devices have failed or are out"
 	for _, g := range v.loss.groups {
+		if !g.lacksSlots() {
+			cause = "too many shards are damaged, or on devices that have failed or are out"
+		}
 		bytes += dataBytes(g.PG, v.Usage[g.ID])
 	}
 	switch groups := len(v.loss.groups); v.loss.level {
 	case lostFiles:
 		h.LostGroups, h.LostBytes = groups, bytes
 		h.UnreadableGroups, h.UnreadableBytes = groups, bytes
-		h.report(healthcheck.DataLost, "up to %s of data in %s is lost and cannot be read: too many devices have failed or are out",
-			units.Format(bytes), units.Count(groups, "group"))
+		h.report(healthcheck.DataLost, "up to %s of data in %s is lost and cannot be read: %s",
+			units.Format(bytes), units.Count(groups, "group"), cause)
 	case lostCopies:
 		h.report(healthcheck.SnapshotDataLost, "snapshots or metadata backups refer to lost data in %s; no live file does", units.Count(groups, "group"))
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// LostFile is a file with data that is lost: too few of its shards are on devices that have neither
-// failed nor are out.
+// LostFile is a file with data that is lost: too few of its shards are intact on devices that have
+// neither failed nor are out. Damage counts once a read, a scrub or a rebuild has found it.
 type LostFile struct {
 	// Paths are all names of the file. In a snapshot, they lead through its .snapshots directory.
 	Paths []string `json:"paths"`

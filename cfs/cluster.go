@@ -69,6 +69,9 @@ func (d *Device) Leaving() bool { return d.Draining || d.State == StateOut }
 // since it was down for long is let in again when its node reports it.
 func (d *Device) Removed() bool { return d.State == StateOut && d.Draining }
 
+// MaxUnrepaired bounds the damaged or missing shards that a server remembers for one device.
+const MaxUnrepaired = 1024
+
 // JobKind is what a job does for its device.
 type JobKind uint8
 

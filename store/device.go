@@ -265,7 +265,7 @@ func (s *Store) Inspect() []*wirepb.DeviceInfo {
 			Damaged: d.damaged.Load(), Missing: d.missing.Load(), Repaired: d.repaired.Load(), Unrepaired: uint64(d.repairs.unrepaired()),
 			Reclaimed: d.reclaimed.Load(), LastReconcileNs: d.reconciledNS.Load(), ReclaimStoppedBytes: d.guard.stoppedBytes.Load(),
 		}
-		info.CriticalWarning = d.criticalWarning.Load()
+		info.CriticalWarning, info.BadShards = d.criticalWarning.Load(), d.repairs.badShards()
 		if !stats.LastScrub.IsZero() {
 			info.LastScrubNs = stats.LastScrub.UnixNano()
 		}

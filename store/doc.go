@@ -26,6 +26,7 @@
 //     What a node moves for one job in a second is bounded (rate.go), and a
 //     job that is paused or cancelled moves nothing. At the end the cluster is told.
 //     The groups that can lose the fewest shards get their turns first (turns.go).
+//     A stripe with too many bad shards is passed, and its slot stays incomplete until it is deleted.
 //   - Repair (repair.go). A shard that a scrub, a reader or another node finds
 //     damaged, and one that a walk (walk.go) finds missing, comes into a
 //     bounded queue, each once. It is looked at again, and made anew from the others if

@@ -1,8 +1,8 @@
 package store
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,6 +31,10 @@ const (
 	// reportTimeout bounds telling another node of a damaged shard.
 	reportTimeout = time.Second
 )
+
+// errBadShard marks a read that failed because of one shard on a working device. Other stripes of
+// the group are not affected.
+var errBadShard = errors.New("bad shard")
 
 // acquire waits until the device and the node may repair one more stripe. release ends that turn.
 func (s *Store) acquire(ctx context.Context, d *device, u urgency) error {
@@ -123,7 +127,7 @@ func (s *Store) gather(ctx context.Context, w *wanted, shards [][]byte) ([]*iopa
 	var next, got atomic.Int32
 	var group sync.WaitGroup
 	var mu sync.Mutex
-	var first error // to fail
+	var first error // to fail, unless a later one found a bad shard
 	for _, b := range bufs {
 		group.Go(func() {
 			for {
@@ -138,7 +142,9 @@ func (s *Store) gather(ctx context.Context, w *wanted, shards [][]byte) ([]*iopa
 					return
 				}
 				mu.Lock()
-				first = cmp.Or(first, err)
+				if first == nil || errors.Is(err, errBadShard) {
+					first = err
+				}
 				mu.Unlock()
 			}
 		})
@@ -168,18 +174,21 @@ func (s *Store) fetchShard(ctx context.Context, w *wanted, shard int, buf *iopat
 // bytes fit. The device's node is told when they do not.
 func (s *Store) fetch(ctx context.Context, w *wanted, id cfs.DeviceID, key nvme.Key, buf *iopath.Buf) ([]byte, error) {
 	crcs, err := s.read(ctx, w, id, key, buf)
-	if err != nil {
-		if cfs.KindOf(err) == cfs.Corrupt {
-			s.reportTo(ctx, w, id, key)
+	if err == nil {
+		bad := ec.CheckBlockCRCs(crcs, key.Stripe, key.Shard, 0, buf.Bytes()[:w.size])
+		if bad < 0 {
+			return crcs, nil
 		}
+		err = cfs.Errorf("read shard "+key.String()+" from "+id.String(), cfs.Corrupt, "checksum mismatch in block %d", bad)
+	}
+	// A target that is being filled is expected to lack shards, and a failed device to lack all.
+	kind, slot := cfs.KindOf(err), &w.pg.Slots[key.Shard]
+	lacks := kind == cfs.IO || kind == cfs.NotFound && !slot.Filling
+	if kind != cfs.Corrupt && !(lacks && w.lay.reach(id) <= suspectReach) {
 		return nil, err
 	}
-	bad := ec.CheckBlockCRCs(crcs, key.Stripe, key.Shard, 0, buf.Bytes()[:w.size])
-	if bad < 0 {
-		return crcs, nil
-	}
 	s.reportTo(ctx, w, id, key)
-	return nil, cfs.Errorf("read shard "+key.String()+" from "+id.String(), cfs.Corrupt, "checksum mismatch in block %d", bad)
+	return nil, cfs.Errorf("", kind, "%w: %w", errBadShard, err)
 }
 
 func (s *Store) read(ctx context.Context, w *wanted, id cfs.DeviceID, key nvme.Key, buf *iopath.Buf) ([]byte, error) {

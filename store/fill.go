@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -17,7 +18,8 @@ const (
 	ratePoll = 10 * time.Millisecond
 	// stripePage bounds the stripes of one answer of the namespace.
 	stripePage = 1024
-	// maxFillFailures is how many stripes of a fill may fail before it is put off.
+	// maxFillFailures is how many stripes of a fill may fail before it is put off. Stripes with
+	// bad shards do not count.
 	maxFillFailures = 64
 	// fillRetry is how long a fill that failed is put off at first; it doubles up to maxFillRetry.
 	fillRetry    = time.Second
@@ -162,7 +164,10 @@ type fill struct {
 	group sync.WaitGroup
 	mu    sync.Mutex
 	fails int
-	last  error
+	// passed counts the stripes that could not be read because of a bad shard. They keep the slot
+	// from completing, so its source's shards stay for the case that it returns.
+	passed int
+	last   error // of those that fails counts, or else of the passed ones
 }
 
 // fillSlot fills a slot if it is still in a lane. If the group changes meanwhile, the next round
@@ -181,7 +186,10 @@ func (s *Store) fillSlot(ctx context.Context, d *device, ref slotRef, in lane) {
 	logger := s.cfg.Logger.With("device", d.id.String(), "group", uint32(ref.pg), "slot", ref.slot)
 	whole, err := f.walk(ctx)
 	f.group.Wait()
-	if err == nil && f.fails > 0 {
+	if err == nil && whole && f.passed > 0 {
+		f.fillLaterSlots(ctx)
+	}
+	if err == nil && f.last != nil {
 		err = cfs.E("fill", cfs.KindOf(f.last), f.last)
 	}
 	switch {
@@ -195,11 +203,25 @@ func (s *Store) fillSlot(ctx context.Context, d *device, ref slotRef, in lane) {
 	}
 	d.endFill(ref, err)
 	if err != nil {
-		logger.Warn("backfill failed: will retry", "shards", f.fails, "err", err)
+		logger.Warn("backfill failed: will retry", "shards", f.fails+f.passed, "err", err)
 		return
 	}
 	ask(d.reconcileNow)
 	logger.Info("backfill complete", "took", time.Since(began))
+}
+
+// fillLaterSlots fills the device's other slots of the group, which would otherwise wait until this
+// one is complete. Their own turn retries and reports what fails here.
+func (f *fill) fillLaterSlots(ctx context.Context) {
+	for slot := f.ref.slot + 1; slot < len(f.pg.Slots); slot++ {
+		later := &fill{s: f.s, d: f.d, ref: slotRef{f.ref.pg, slot}, lay: f.lay, pg: f.pg}
+		if _, _, ok := f.lay.filling(later.ref, f.d.id); !ok || !f.d.beginFill(later.ref, f.pg.Epoch) {
+			continue
+		}
+		_, err := later.walk(ctx)
+		later.group.Wait()
+		f.note(ctx, err)
+	}
 }
 
 // walk goes through the group's stripes and has those made that are not there. whole is false when
@@ -269,8 +291,15 @@ func (f *fill) note(ctx context.Context, err error) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.fails++
-	f.last = err
+	if !errors.Is(err, errBadShard) {
+		f.fails++
+		f.last = err
+		return
+	}
+	f.passed++
+	if f.fails == 0 {
+		f.last = err
+	}
 }
 
 // shard makes one shard and puts it.

@@ -16,7 +16,7 @@ const (
 	// maxRepairs bounds the shards of a device that wait to be looked at, and those being looked at.
 	maxRepairs = 1024
 	// maxUnrepaired bounds the shards of a device that are kept to be tried again. Others are found again.
-	maxUnrepaired = 1024
+	maxUnrepaired = cfs.MaxUnrepaired
 	// repairPoll is how often who waits for room in a queue of repairs, or for its end, looks.
 	repairPoll = 20 * time.Millisecond
 )
@@ -92,7 +92,7 @@ func (q *repairQueue) end(r repair, failed bool) {
 	delete(q.in, r.key)
 	if !failed {
 		delete(q.failed, r.key)
-	} else if len(q.failed) < maxUnrepaired {
+	} else if _, kept := q.failed[r.key]; kept || len(q.failed) < maxUnrepaired {
 		q.failed[r.key] = r
 	}
 }
@@ -101,6 +101,19 @@ func (q *repairQueue) unrepaired() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.failed)
+}
+
+// badShards returns the unrepaired shards that are known to be damaged or missing. The repair of
+// the others failed before that was established.
+func (q *repairQueue) badShards() (list []*wirepb.ShardInfo) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, r := range q.failed {
+		if r.counted {
+			list = append(list, &wirepb.ShardInfo{Key: keyToPB(r.key), Pg: uint32(r.pg)})
+		}
+	}
+	return list
 }
 
 // again queues what could not be repaired before, as far as there is room.
