@@ -154,6 +154,7 @@ func (v *survey) runChecks() Health {
 	h.limit("grown devices", func() { h.checkGrowth(v) })
 	h.checkFileBackup(v)
 	h.limit("file backups", func() { h.checkFileBackupRuns(v) })
+	h.checkRefusal(v)
 	h.putCausesFirst()
 	return h
 }
@@ -258,15 +259,6 @@ func (h *Health) checkGroups(v *survey) {
 // dataBytes returns the file data that a group's stripes hold.
 func dataBytes(g *cfs.PG, use cfs.GroupUsage) uint64 {
 	return use.RawBytes / uint64(g.Geometry.Total()) * uint64(g.Geometry.K)
-}
-
-// isFull reports whether the cluster's space is exhausted. The free space of statfs includes what
-// record headers take, which writers cannot reserve.
-func (v *survey) isFull() bool {
-	devices := sumDevices(v)
-	total, free := v.Reply.Statfs.GetTotalBytes(), v.Reply.Statfs.GetFreeBytes()
-	taken := uint64(float64(total) * float64(devices.headers()) / float64(max(devices.capacity, 1)))
-	return total > 0 && layout.Exhausted(free-min(free, taken), total)
 }
 
 // checkWrites reports why the cluster accepts no file data, if it does not.

@@ -64,6 +64,8 @@ type backupScheduler struct {
 	newestSeen time.Time
 
 	nextGiveWay time.Time // the earliest time at which giveWay takes a backup
+	// stuck is set if a round has failed to give way. Writers then do not wait for the schedule.
+	stuck atomic.Bool
 }
 
 // newBackupScheduler checks the schedule and loads its key.
@@ -119,14 +121,9 @@ func (b *backupScheduler) run(ctx context.Context) {
 	if b.Dir == "" {
 		return
 	}
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(min(b.Every/10, maxBackupPoll)):
-		}
+	for b.awaitRound(ctx) {
 		done := make(chan error, 1)
-		go func() { done <- b.round(ctx) }()
+		go func() { done <- b.judgedRound(ctx) }()
 		for waiting := true; waiting; {
 			select {
 			case err := <-done:

@@ -3,42 +3,84 @@ package node
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/backup"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/layout"
 	"github.com/claudefs/claudefs/internal/units"
 )
 
 const (
-	// A schedule gives way only to add at least 1/giveWayGain to the free space.
-	giveWayGain = 8
+	// giveWayPoll is how often a schedule that gives way checks the free space. Writers may be waiting.
+	giveWayPoll = time.Second
 	// giveWayRest is the time between two such backups, as a multiple of the first one's duration.
 	giveWayRest = 10
 )
+
+// awaitRound waits until the next regular round, or until the backups should give way. It returns
+// false if ctx has ended.
+func (b *backupScheduler) awaitRound(ctx context.Context) bool {
+	pause, cancel := context.WithTimeout(ctx, min(b.Every/10, maxBackupPoll))
+	defer cancel()
+	for ctxtime.Sleep(pause, giveWayPoll) == nil {
+		if !b.GiveWay {
+			continue
+		}
+		// A regular round reports a query that keeps failing.
+		switch due, err := b.giveWayDue(pause); {
+		case err != nil:
+		case !due:
+			b.stuck.Store(false)
+		case !b.stuck.Load() && !b.resting():
+			return true
+		}
+	}
+	return ctx.Err() == nil
+}
+
+// judgedRound runs a round, and sets stuck if the backups should still give way afterwards. Only
+// regular rounds then try again, because each attempt inspects every server.
+func (b *backupScheduler) judgedRound(ctx context.Context) error {
+	err := b.round(ctx)
+	if b.GiveWay {
+		due, _ := b.giveWayDue(ctx) // awaitRound checks again.
+		b.stuck.Store(due && (err != nil || !b.resting()))
+	}
+	return err
+}
+
+func (b *backupScheduler) resting() bool { return time.Now().Before(b.nextGiveWay) }
+
+// giveWayDue reports whether the scheduled backups should give way, and no server is taking one.
+func (b *backupScheduler) giveWayDue(ctx context.Context) (bool, error) {
+	space, err := b.query(ctx, &cfs.Query{Kind: cfs.QueryStatfs})
+	if err != nil || layout.Spare(space.Statfs.FreeBytes, space.Statfs.TotalBytes) > 0 {
+		return false, err
+	}
+	a, err := b.query(ctx, &cfs.Query{Kind: cfs.QueryBackups})
+	if err != nil {
+		return false, err
+	}
+	running := slices.ContainsFunc(a.Backups, func(r cfs.Backup) bool { return r.State < cfs.BackupComplete })
+	return !running && layout.WorthReleasing(a.Backups, space.Statfs), nil
+}
 
 // giveWay replaces all scheduled backups with a new one if the cluster is short of space, and they
 // retain enough of it.
 func (b *backupScheduler) giveWay(ctx context.Context, m *cfs.Map) error {
 	records, err := b.records(ctx)
-	if err != nil || len(records) == 0 || time.Now().Before(b.nextGiveWay) {
+	if err != nil || len(records) == 0 || b.resting() {
 		return err
-	}
-	var held uint64
-	for _, r := range records {
-		held += r.HeldBytes
 	}
 	a, err := b.query(ctx, &cfs.Query{Kind: cfs.QueryStatfs})
-	if err != nil {
+	if err != nil || !layout.WorthReleasing(records, a.Statfs) {
 		return err
 	}
-	free := a.Statfs.FreeBytes
-	least := max(1, free/giveWayGain)
-	if layout.Spare(free, a.Statfs.TotalBytes) > 0 || held < least {
-		return nil
-	}
+	least := layout.LeastRelease(a.Statfs.FreeBytes)
 	if gain, err := b.gain(ctx); err != nil || gain < least {
 		return err
 	}

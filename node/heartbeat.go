@@ -95,6 +95,7 @@ func (n *Node) heartbeat() *wirepb.Heartbeat {
 		Identity:   n.devices.identity(),
 		Keys:       n.keyReport(),
 	}
+	hb.BackupsGiveWay = n.backups.GiveWay && !n.backups.stuck.Load()
 	if raft := n.raft.raft.Load(); raft != nil {
 		hb.MetadataDiskBytes = raft.DiskBytes()
 	}

@@ -2,10 +2,12 @@ package raftmeta
 
 import (
 	"context"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // Leadership is one term of this node as the leader, for services that run in the leader's process.
@@ -34,6 +36,11 @@ func (l *Leadership) Done() <-chan struct{} { return l.state.ended }
 // View calls fn with a consistent view of the state. The view may be stale; see Confirm.
 func (l *Leadership) View(fn func(fsm.Reader) error) error {
 	return l.n.raftLog.View(fn)
+}
+
+// WriteSpace returns what a status reply says about the space for writers. space may be nil.
+func (l *Leadership) WriteSpace() (space *wirepb.WriteSpace, metadataFull bool) {
+	return l.state.ledger.writeSpace(time.Now()), l.n.metadataFull()
 }
 
 // Changed returns a channel that is closed when the next log entry has been applied.

@@ -23,6 +23,9 @@ const (
 	// change of layout can stall reclaiming for longer.
 	fullAfter      = 2 * time.Second
 	reclaimTimeout = 30 * time.Second
+	// giveWayTimeout replaces both while scheduled backups are about to give way, for which a server
+	// must first take and verify a new one.
+	giveWayTimeout = 2 * time.Minute
 )
 
 // errMeasureFirst means that a report must be repeated after the next measurement.
@@ -58,6 +61,7 @@ type ledger struct {
 	squeezedFrom time.Time
 	// queued and swept are the results of the restriper's passes over its queue and over all files.
 	queued, swept scanResult
+	refused       refusal
 }
 
 // scanResult says whether the restriper has found work.
@@ -99,8 +103,11 @@ func (l *ledger) remeasure(now time.Time) (space, error) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if s.freeing || s.free > l.space.free || l.measured.IsZero() {
+	if s.freeing || s.free > l.space.free || s.yielding != l.space.yielding || l.measured.IsZero() {
 		l.hope = now
+	}
+	if s.deviceFree() >= l.refused.unmet {
+		l.refused.unmet = 0
 	}
 	l.space, l.measured = s, now
 	l.promised = outstanding + unknown*l.mostHeld() + l.granted - granted
@@ -168,6 +175,9 @@ func (l *ledger) report(id cfs.SessionID, r *wirepb.SpaceRequest, arrived, now t
 		return nil, errMeasureFirst
 	default: // Part of a need would only keep the space from other sessions.
 		limit, g.Full = a.limit, r.Need > l.space.free && now.Sub(l.hope) > l.timeout()
+		if g.Full {
+			l.refuse(r.Need, now)
+		}
 		if r.Need <= l.space.free && r.Used+r.Need <= ceiling {
 			if now.Sub(l.squeezed) > fullAfter {
 				l.squeezedFrom = now
@@ -197,6 +207,9 @@ func (l *ledger) pressure(now time.Time) (squeezed, low bool) {
 
 // timeout returns how long a writer waits after the last sign that space may be freed.
 func (l *ledger) timeout() time.Duration {
+	if l.space.yielding {
+		return giveWayTimeout
+	}
 	if l.queued.recent || l.swept.recent || l.space.garbage {
 		return reclaimTimeout
 	}

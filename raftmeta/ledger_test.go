@@ -137,6 +137,7 @@ func TestLedgerWaitsForReclaimableSpace(t *testing.T) {
 	}{
 		{"nothing to reclaim", func(*ledgerBed) {}, fullAfter},
 		{"undeleted shards", func(b *ledgerBed) { b.cluster.garbage = true }, reclaimTimeout},
+		{"backups are about to give way", func(b *ledgerBed) { b.cluster.yielding = true }, giveWayTimeout},
 		{"work on an earlier page", func(b *ledgerBed) {
 			b.noteScan(first, &cfs.Answer{Windows: work, More: true})
 			b.noteScan(next, &cfs.Answer{})

@@ -236,7 +236,7 @@ func (n *Node) status(brief bool) *wirepb.StatusReply {
 			n.log.Warn("cannot check the grants and tokens", "err", err)
 		}
 		r.Outages, r.Scans, r.Losses = ls.topology.Outages(), ls.scans.Progress(time.Now()), ls.losses.recent(time.Now())
-		r.MappedFiles = ls.mapped.shared(time.Now())
+		r.MappedFiles, r.WriteSpace = ls.mapped.shared(time.Now()), ls.ledger.writeSpace(time.Now())
 	}
 	r.Map = wire.StatusMapToPB(m, brief)
 	err := n.state.view(func(v kv.View) error {
@@ -255,7 +255,7 @@ func (n *Node) status(brief bool) *wirepb.StatusReply {
 		if err != nil {
 			return err
 		}
-		a, err := space.Statfs(v, &cfs.Query{Kind: cfs.QueryStatfs})
+		a, err := limitFree(space, r.WriteSpace).Statfs(v, &cfs.Query{Kind: cfs.QueryStatfs})
 		if err != nil {
 			return err
 		}

@@ -2,6 +2,7 @@ package raftmeta
 
 import (
 	"slices"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/hostfs"
@@ -37,6 +38,9 @@ func (n *Node) checkRoom(c *cfs.Command) error {
 		return nil
 	case !n.disk.DeletesOnly() && slices.ContainsFunc(c.Ops, cfs.Op.IsWriteBack):
 		return nil
+	}
+	if ls := n.leading.Load(); ls != nil {
+		ls.ledger.refuseCommand(time.Now())
 	}
 	return cfs.Errorf("command", cfs.NoSpace, "the metadata disks are full")
 }

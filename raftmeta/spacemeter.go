@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ctxtime"
+	"github.com/claudefs/claudefs/internal/layout"
 	"github.com/claudefs/claudefs/internal/notify"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
@@ -35,11 +36,18 @@ type space struct {
 	free     uint64 // not taken by committed stripes
 	freeing  bool   // deleted files are still being reaped
 	garbage  bool   // a device is full only because it has not deleted freed shards yet
+	withheld uint64 // free on the devices, but left out of free because the metadata disks are full
+	yielding bool   // a server is about to replace the scheduled backups, which frees space
 
+	layout     layout.Layout // of new stripes
+	statfs     cfs.Statfs
 	files      *fsm.Space
 	mapVersion uint64
 	mapRows    int
 }
+
+// deviceFree returns the free bytes of shards, whatever the state of the metadata disks.
+func (s *space) deviceFree() uint64 { return s.free + s.withheld }
 
 // measurement is a space, or the reason why it is unknown.
 type measurement struct {
@@ -153,5 +161,6 @@ func (ls *leaderState) statfs(ctx context.Context, q *cfs.Query) (*cfs.Answer, e
 	if err != nil {
 		return nil, err
 	}
-	return control.Read(ls.host, func(r fsm.Reader) (*cfs.Answer, error) { return m.files.Statfs(r, q) })
+	files := limitFree(m.files, ls.ledger.writeSpace(time.Now()))
+	return control.Read(ls.host, func(r fsm.Reader) (*cfs.Answer, error) { return files.Statfs(r, q) })
 }

@@ -41,24 +41,43 @@ func (s *spaceSurvey) update(r fsm.Reader, m *cfs.Map) error {
 	return nil
 }
 
-func (s *spaceSurvey) measure() (space, error) {
-	var counters fsm.Usage
-	m := s.ls.host.Map()
-	err := s.ls.host.View(func(r fsm.Reader) (err error) {
-		if err = s.update(r, m); err == nil {
-			counters, err = fsm.ReadUsage(r)
-		}
+// read sets the fields of a measurement that come directly from the state.
+func (s *spaceSurvey) read(r fsm.Reader, out *space) error {
+	counters, err := fsm.ReadUsage(r)
+	if err != nil {
 		return err
+	}
+	a, err := s.files.Statfs(r, &cfs.Query{Kind: cfs.QueryStatfs})
+	if err != nil {
+		return err
+	}
+	out.freeing, out.statfs = counters.Reapable, a.Statfs
+	if layout.Spare(a.Statfs.FreeBytes, a.Statfs.TotalBytes) > 0 || !s.ls.topology.BackupsGiveWay() {
+		return nil
+	}
+	backups, err := fsm.Backups(r)
+	out.yielding = layout.WorthReleasing(backups, a.Statfs)
+	return err
+}
+
+func (s *spaceSurvey) measure() (space, error) {
+	m := s.ls.host.Map()
+	out := space{mapVersion: m.Version, mapRows: len(m.Groups) + len(m.Devices)}
+	err := s.ls.host.View(func(r fsm.Reader) error {
+		if err := s.update(r, m); err != nil {
+			return err
+		}
+		return s.read(r, &out)
 	})
 	if err != nil {
 		return space{}, err
 	}
+	out.capacity, out.files, out.layout = s.capacity, s.files, s.layout
 	free := func(id cfs.DeviceID) uint64 { return s.free[id] - min(s.free[id], s.ls.topology.Overhead(id)) }
 	room := make(map[cfs.DeviceID]uint64, len(s.devices))
 	for _, id := range s.devices {
 		room[id] = free(id)
 	}
-	out := space{capacity: s.capacity, freeing: counters.Reapable, files: s.files, mapVersion: m.Version, mapRows: len(m.Groups) + len(m.Devices)}
 	for i := range m.Devices {
 		if v := &m.Devices[i]; v.Full {
 			out.garbage = out.garbage || layout.WorthNarrowing(free(v.ID), v.Capacity)
@@ -70,7 +89,7 @@ func (s *spaceSurvey) measure() (space, error) {
 		out.capacity, out.free = maxHeld*heldParts, maxHeld*heldParts
 	}
 	if _, full := s.ls.host.diskPressure(); full {
-		out.free = 0
+		out.free, out.withheld, out.yielding = 0, out.free, false
 	}
 	return out, nil
 }

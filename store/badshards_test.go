@@ -1,4 +1,4 @@
-package store
+package store_test
 
 import (
 	"testing"
@@ -7,12 +7,14 @@ import (
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
-func TestFillPassesStripesWithBadShards(t *testing.T) { inBubble(t, testFillPassesStripesWithBadShards) }
+func TestFillPassesStripesWithBadShards(t *testing.T) {
+	inBubble(t, testFillPassesStripesWithBadShards)
+}
 
 // One device takes both slots of a dead server. More stripes are damaged than a fill tolerates of
 // other failures, and the intact one comes last.
 func testFillPassesStripesWithBadShards(t *testing.T) {
-	const damaged = 2 * maxFillFailures
+	const damaged = 128
 	c := newCluster(t, 4, 1)
 	c.addGroup(clusterPG, cfs.Geo2p2, dev(1, 0), dev(2, 0), dev(3, 0), dev(3, 0))
 	var stripes []stripe

@@ -38,6 +38,7 @@ const (
 	ClusterDegraded        Code = "cluster-degraded"
 
 	ClusterFilling          Code = "cluster-filling"
+	WriteRefused            Code = "write-refused"
 	MetadataDiskLow         Code = "metadata-disk-low"
 	QuotaNear               Code = "quota-near"
 	GrantMoved              Code = "grant-moved"

@@ -230,3 +230,21 @@ func Reserve(free, capacity uint64) uint64 { return min(capacity/ReserveParts, f
 
 // Spare returns how much of the free space optional background work may fill.
 func Spare(free, capacity uint64) uint64 { return free - min(free, capacity/ReserveParts) }
+
+// releaseGain is the least that giving up backups must add to the free space, as 1/releaseGain.
+const releaseGain = 8
+
+// LeastRelease returns how many bytes backups must free to be worth giving up.
+func LeastRelease(free uint64) uint64 { return max(1, free/releaseGain) }
+
+// WorthReleasing reports whether only the users' reserve is free, and the complete scheduled
+// backups retain enough space to give way.
+func WorthReleasing(backups []cfs.Backup, s cfs.Statfs) bool {
+	var held uint64
+	for _, b := range backups {
+		if b.Scheduled && b.State == cfs.BackupComplete {
+			held += b.HeldBytes
+		}
+	}
+	return Spare(s.FreeBytes, s.TotalBytes) == 0 && held >= LeastRelease(s.FreeBytes)
+}

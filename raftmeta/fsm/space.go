@@ -13,6 +13,7 @@ type Space struct {
 	Groups []cfs.GroupUsage
 
 	total, free uint64
+	freeLimit   uint64
 	mapVersion  uint64
 	feedNext    uint64 // the counter schema.FeedNext
 	raw         uint64 // the counter schema.RawBytes
@@ -32,10 +33,17 @@ func (s *Space) Current(r Reader, m *cfs.Map) (bool, error) {
 }
 
 func (qr *querier) space(m *cfs.Map) *Space {
-	s := &Space{Groups: qr.usage(), mapVersion: m.Version, layout: layout.Target(m)}
+	s := &Space{Groups: qr.usage(), freeLimit: cfs.NoLimit, mapVersion: m.Version, layout: layout.Target(m)}
 	s.raw, s.feedNext = qr.Counter(schema.RawBytes), qr.Counter(schema.FeedNext)
 	s.total, s.free = layout.Space(m, s.Groups)
 	return s
+}
+
+// WithFreeLimit returns a copy of s whose Statfs reports at most so many free bytes.
+func (s *Space) WithFreeLimit(bytes uint64) *Space {
+	limited := *s
+	limited.freeLimit = bytes
+	return &limited
 }
 
 // Statfs answers a cfs.QueryStatfs from s and the counters of a state that is no older.
@@ -53,6 +61,7 @@ func (qr *querier) statfs(q *cfs.Query, s *Space, a *cfs.Answer) {
 	} else {
 		a.Statfs.FreeBytes = min(s.total, s.free+s.layout.DataBytes(s.raw-raw))
 	}
+	a.Statfs.FreeBytes = min(a.Statfs.FreeBytes, s.freeLimit)
 	if q.Ino != 0 {
 		qr.volumeStatfs(q, a)
 	}

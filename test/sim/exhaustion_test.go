@@ -25,6 +25,8 @@ const (
 	// mostCopies is the most bytes of shards that one byte of a write can need.
 	mostCopies = 3
 	leaderPoll = 50 * time.Millisecond
+	// refusalShown is how long status warns of a refused write.
+	refusalShown = 10 * time.Minute
 )
 
 // demand is what a call needs from the devices and from the quotas.
@@ -44,6 +46,7 @@ type demand struct {
 type auditedCall struct {
 	demand
 	began   time.Time
+	term    uint64 // of the leader at the start; 0 if there was none
 	devices uint64 // in bytes of shards
 	quota   cfs.Room
 }
@@ -107,7 +110,8 @@ func (e explainedError) Unwrap() error { return e.error }
 
 // spaceAudit requires that a call fails with ENOSPC or EDQUOT only if that resource was exhausted
 // at some moment of the call. It reads the leader's state directly, so no fault of the network
-// blinds it, and it does not ask the ledger or the budgets that refuse writers.
+// blinds it, and it does not ask the ledger or the budgets that refuse writers. It also requires
+// that the leader's status explains each ENOSPC.
 //
 // A nil audit explains no error.
 type spaceAudit struct {
@@ -117,6 +121,8 @@ type spaceAudit struct {
 
 	mu    sync.Mutex
 	calls []*auditedCall // in progress
+	// reported is when the leader's status last had a reason for ENOSPC.
+	reported time.Time
 }
 
 // startSpaceAudit returns nil if the plan exhausts nothing.
@@ -171,6 +177,10 @@ func (a *spaceAudit) sample(calls ...*auditedCall) {
 	if lead == nil {
 		return
 	}
+	if space, metadataFull := lead.WriteSpace(); metadataFull || space.GetFull() ||
+		space.GetRefusal() != nil && space.Refusal.AgeMs < uint64(refusalShown.Milliseconds()) {
+		a.noteReport()
+	}
 	// A view fails if the leader has just crashed. A missed sample explains no error.
 	_ = lead.View(func(r fsm.Reader) error {
 		if err := a.site.disks.observe(r, a.site.Servers); err != nil || len(calls) == 0 {
@@ -181,6 +191,9 @@ func (a *spaceAudit) sample(calls ...*auditedCall) {
 			return err
 		}
 		a.last.Store(room)
+		if slices.ContainsFunc(room.m.Devices, func(d cfs.Device) bool { return d.Full }) {
+			a.noteReport()
+		}
 		for _, c := range calls {
 			quota, err := room.quotaFor(r, c.demand)
 			if err != nil {
@@ -195,12 +208,37 @@ func (a *spaceAudit) sample(calls ...*auditedCall) {
 	})
 }
 
+func (a *spaceAudit) noteReport() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.reported = time.Now()
+}
+
+// term returns the leader's term, or 0.
+func (a *spaceAudit) term() uint64 {
+	if lead := a.leadership(); lead != nil {
+		return lead.Term()
+	}
+	return 0
+}
+
+// statusExplains reports whether status had a reason for the ENOSPC of a call. A client acts on the
+// last heartbeat, so the reason may have ended just before. An election forgets the refusals.
+func (a *spaceAudit) statusExplains(c *auditedCall) bool {
+	if term := a.term(); term == 0 || term != c.term {
+		return true
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.reported.After(c.began.Add(-diskNoticeTime))
+}
+
 // check makes a call, and fails the run if nothing explains its ENOSPC or EDQUOT.
 func (a *spaceAudit) check(d demand, call func() error) error {
 	if a == nil {
 		return call()
 	}
-	c := &auditedCall{demand: d, began: time.Now(), devices: cfs.NoLimit, quota: unlimited}
+	c := &auditedCall{demand: d, began: time.Now(), term: a.term(), devices: cfs.NoLimit, quota: unlimited}
 	if !d.accepted { // No room would explain its error, and samples are costly.
 		add(&a.mu, &a.calls, c)
 		a.sample(c)
@@ -220,6 +258,9 @@ func (a *spaceAudit) check(d demand, call func() error) error {
 	}
 	a.sample(c)
 	allowed, wrong := a.judge(c, kind)
+	if wrong == nil && kind == cfs.NoSpace && !a.statusExplains(c) {
+		wrong = errors.New("the status gave no reason")
+	}
 	if wrong != nil {
 		a.violated("site %s: %s of inode %d failed after %v with %q, but %v", a.site.name, c.call, c.ino, time.Since(c.began), err, wrong)
 		return err
@@ -273,7 +314,11 @@ func TestAuditExcusesOnlyExhaustedResources(t *testing.T) {
 		})
 
 		want(false, "a write to empty devices", newData("write", dir, 1<<20), enospc)
-		want(true, "a write above their size", newData("write", dir, 1<<40), enospc)
+		want(false, "a write above their size, which the leader did not refuse", newData("write", dir, 1<<40), enospc)
+		want(true, "a write above their size", newData("write", dir, 1<<40), func() error {
+			s.audit.noteReport()
+			return enospc()
+		})
 		_, followers := s.leader()
 		heal := target{s, followers[0], r.rng}.fillMetadataDisks(followers[0])
 		want(false, "a create beside one full follower", newInode("create", root, dir), enospc)

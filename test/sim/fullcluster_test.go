@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -176,5 +177,54 @@ func TestBackupScheduleGivesWay(t *testing.T) {
 			}
 			s.put("new", content(2, 0, 4<<20))
 		})
+	})
+}
+
+// The next checkpoint needs the space of the previous one, which only a scheduled backup retains.
+func TestWriterWaitsForBackupsToGiveWay(t *testing.T) {
+	p := threeServers()
+	p.Sites, p.Encrypt, p.DeviceBytes = []layout{{3, 2}}, true, layout{3, 2}.smallDeviceBytes()
+	simulate(t, p, func(r *run) {
+		s := r.sites[0]
+		size := int(s.status().Space.Total / 100 * 55)
+		s.put("first", content(1, 0, size))
+		s.scheduleBackups(true)
+		s.awaitStatus(func(status *admin.Status) bool { return status.Backups.Count == 1 })
+		s.remove("first")
+		s.put("second", content(2, 0, size))
+		if status := s.status(); status.Backups.Count == 0 || slices.Contains(status.Health.Failing, "write-refused") {
+			r.violated("there are %d backups, and the warnings %q", status.Backups.Count, status.Health.Warnings)
+		}
+	})
+}
+
+// While a server is down, statfs counts its devices, but new stripes cannot use them.
+func TestStatusAndStatfsAgreeWithWriters(t *testing.T) {
+	p := threeServers()
+	p.Sites, p.DeviceBytes = []layout{{3, 2}}, layout{3, 2}.smallDeviceBytes()
+	simulate(t, p, func(r *run) {
+		s := r.sites[0]
+		m, files := s.steady[0], 0
+		_, followers := s.leader()
+		followers[0].Kill()
+		time.Sleep(noticeTime)
+		var err error
+		for ; err == nil; files++ {
+			err = m.writeFile(within(callTimeout), cfs.RootIno, fmt.Sprint(files), 0, content(1, 0, 2<<20))
+		}
+		fs, statErr := m.Statfs(within(callTimeout))
+		r.must(statErr)
+		status := s.status()
+		if cfs.KindOf(err) != cfs.NoSpace || fs.FreeBytes > 0 || status.Space.Free > 0 || !slices.Contains(status.Health.Failing, "cluster-full") {
+			r.violated("after %v, statfs has %d bytes free and status %d, with the problems %q", err, fs.FreeBytes, status.Space.Free, status.Health.Problems)
+		}
+
+		for i := range files / 2 {
+			s.remove(fmt.Sprint(i))
+		}
+		s.put("next", content(2, 0, 2<<20))
+		if h := s.status().Health; slices.Contains(h.Failing, "cluster-full") || !slices.Contains(h.Failing, "write-refused") {
+			r.violated("after deletes, the failing checks are %q", h.Failing)
+		}
 	})
 }

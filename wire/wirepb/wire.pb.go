@@ -9071,9 +9071,8 @@ func (x *StatusReply) GetWriteSpace() *WriteSpace {
 type WriteSpace struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Full          bool                   `protobuf:"varint,1,opt,name=full,proto3" json:"full,omitempty"`
-	FreeBytes     uint64                 `protobuf:"varint,2,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`          // of file data, on the devices that take writes now
-	RefusedBytes  uint64                 `protobuf:"varint,3,opt,name=refused_bytes,json=refusedBytes,proto3" json:"refused_bytes,omitempty"` // the need that it last refused, in bytes of shards; 0 if none
-	RefusedAgoMs  uint64                 `protobuf:"varint,4,opt,name=refused_ago_ms,json=refusedAgoMs,proto3" json:"refused_ago_ms,omitempty"`
+	FreeBytes     uint64                 `protobuf:"varint,2,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"` // of file data, on the devices that take writes now
+	Refusal       *SpaceRefusal          `protobuf:"bytes,3,opt,name=refusal,proto3" json:"refusal,omitempty"`                       // the last in this leader's term, if any
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9122,18 +9121,64 @@ func (x *WriteSpace) GetFreeBytes() uint64 {
 	return 0
 }
 
-func (x *WriteSpace) GetRefusedBytes() uint64 {
+func (x *WriteSpace) GetRefusal() *SpaceRefusal {
 	if x != nil {
-		return x.RefusedBytes
+		return x.Refusal
+	}
+	return nil
+}
+
+// SpaceRefusal is a write that the leader made fail with ENOSPC.
+type SpaceRefusal struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	AgeMs         uint64                 `protobuf:"varint,1,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
+	Metadata      bool                   `protobuf:"varint,2,opt,name=metadata,proto3" json:"metadata,omitempty"` // the metadata disks were full, not the devices
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SpaceRefusal) Reset() {
+	*x = SpaceRefusal{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SpaceRefusal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SpaceRefusal) ProtoMessage() {}
+
+func (x *SpaceRefusal) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SpaceRefusal.ProtoReflect.Descriptor instead.
+func (*SpaceRefusal) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
+}
+
+func (x *SpaceRefusal) GetAgeMs() uint64 {
+	if x != nil {
+		return x.AgeMs
 	}
 	return 0
 }
 
-func (x *WriteSpace) GetRefusedAgoMs() uint64 {
+func (x *SpaceRefusal) GetMetadata() bool {
 	if x != nil {
-		return x.RefusedAgoMs
+		return x.Metadata
 	}
-	return 0
+	return false
 }
 
 // The last complete backup of file data. It is empty if there is none.
@@ -9147,7 +9192,7 @@ type FileBackup struct {
 
 func (x *FileBackup) Reset() {
 	*x = FileBackup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9159,7 +9204,7 @@ func (x *FileBackup) String() string {
 func (*FileBackup) ProtoMessage() {}
 
 func (x *FileBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9172,7 +9217,7 @@ func (x *FileBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileBackup.ProtoReflect.Descriptor instead.
 func (*FileBackup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *FileBackup) GetCreatedNs() int64 {
@@ -9217,7 +9262,7 @@ type Admin struct {
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9229,7 +9274,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9242,7 +9287,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -9383,7 +9428,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9395,7 +9440,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9408,7 +9453,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -9454,7 +9499,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9466,7 +9511,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9479,7 +9524,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -9538,7 +9583,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9550,7 +9595,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9563,7 +9608,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *OpStats) GetName() string {
@@ -9611,7 +9656,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9623,7 +9668,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9636,7 +9681,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -9666,7 +9711,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9678,7 +9723,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9691,7 +9736,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -9732,7 +9777,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9744,7 +9789,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9757,7 +9802,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -9777,7 +9822,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9789,7 +9834,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9802,7 +9847,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -9836,7 +9881,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9848,7 +9893,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9861,7 +9906,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -9934,7 +9979,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9946,7 +9991,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9959,7 +10004,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *OpStage) GetName() string {
@@ -10023,7 +10068,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10035,7 +10080,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10048,7 +10093,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -10183,7 +10228,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10195,7 +10240,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10208,7 +10253,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *HostReport) GetVolatileStorage() []byte {
@@ -10249,7 +10294,7 @@ type RoundTrip struct {
 
 func (x *RoundTrip) Reset() {
 	*x = RoundTrip{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10261,7 +10306,7 @@ func (x *RoundTrip) String() string {
 func (*RoundTrip) ProtoMessage() {}
 
 func (x *RoundTrip) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10274,7 +10319,7 @@ func (x *RoundTrip) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoundTrip.ProtoReflect.Descriptor instead.
 func (*RoundTrip) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *RoundTrip) GetNode() uint32 {
@@ -10304,7 +10349,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10316,7 +10361,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10329,7 +10374,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -10393,7 +10438,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10405,7 +10450,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10418,7 +10463,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -10608,7 +10653,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10620,7 +10665,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10633,7 +10678,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -10669,7 +10714,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10681,7 +10726,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10694,7 +10739,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Check) GetId() uint64 {
@@ -10721,7 +10766,7 @@ type Restripe struct {
 
 func (x *Restripe) Reset() {
 	*x = Restripe{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10733,7 +10778,7 @@ func (x *Restripe) String() string {
 func (*Restripe) ProtoMessage() {}
 
 func (x *Restripe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10746,7 +10791,7 @@ func (x *Restripe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restripe.ProtoReflect.Descriptor instead.
 func (*Restripe) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Restripe) GetWindow() *Window {
@@ -10765,7 +10810,7 @@ type RestripeReply struct {
 
 func (x *RestripeReply) Reset() {
 	*x = RestripeReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10777,7 +10822,7 @@ func (x *RestripeReply) String() string {
 func (*RestripeReply) ProtoMessage() {}
 
 func (x *RestripeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10790,7 +10835,7 @@ func (x *RestripeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestripeReply.ProtoReflect.Descriptor instead.
 func (*RestripeReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *RestripeReply) GetRewritten() bool {
@@ -10816,7 +10861,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10828,7 +10873,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10841,7 +10886,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -10911,7 +10956,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10923,7 +10968,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10936,7 +10981,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -11006,7 +11051,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11018,7 +11063,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11031,7 +11076,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -11101,7 +11146,7 @@ type SnapshotReply struct {
 
 func (x *SnapshotReply) Reset() {
 	*x = SnapshotReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11113,7 +11158,7 @@ func (x *SnapshotReply) String() string {
 func (*SnapshotReply) ProtoMessage() {}
 
 func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11126,7 +11171,7 @@ func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReply.ProtoReflect.Descriptor instead.
 func (*SnapshotReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *SnapshotReply) GetWindow() uint32 {
@@ -11147,7 +11192,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11159,7 +11204,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11172,7 +11217,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -11210,7 +11255,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11222,7 +11267,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11235,7 +11280,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -11289,7 +11334,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11301,7 +11346,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11314,7 +11359,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -11375,7 +11420,7 @@ type ShardRange struct {
 
 func (x *ShardRange) Reset() {
 	*x = ShardRange{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11387,7 +11432,7 @@ func (x *ShardRange) String() string {
 func (*ShardRange) ProtoMessage() {}
 
 func (x *ShardRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11400,7 +11445,7 @@ func (x *ShardRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRange.ProtoReflect.Descriptor instead.
 func (*ShardRange) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ShardRange) GetDevice() uint32 {
@@ -11464,7 +11509,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11476,7 +11521,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11489,7 +11534,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -11516,7 +11561,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11528,7 +11573,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11541,7 +11586,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -11569,7 +11614,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11581,7 +11626,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11594,7 +11639,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -11630,7 +11675,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11642,7 +11687,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11655,7 +11700,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -11696,7 +11741,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11708,7 +11753,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11721,7 +11766,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -11751,7 +11796,7 @@ type SessionFault struct {
 
 func (x *SessionFault) Reset() {
 	*x = SessionFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11763,7 +11808,7 @@ func (x *SessionFault) String() string {
 func (*SessionFault) ProtoMessage() {}
 
 func (x *SessionFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11776,7 +11821,7 @@ func (x *SessionFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
 func (*SessionFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *SessionFault) GetSession() uint64 {
@@ -11818,7 +11863,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11830,7 +11875,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11843,7 +11888,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{131}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *FetchState) GetPiece() uint64 {
@@ -11872,7 +11917,7 @@ type ScheduleFailure struct {
 
 func (x *ScheduleFailure) Reset() {
 	*x = ScheduleFailure{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11884,7 +11929,7 @@ func (x *ScheduleFailure) String() string {
 func (*ScheduleFailure) ProtoMessage() {}
 
 func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11897,7 +11942,7 @@ func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
 func (*ScheduleFailure) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{132}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *ScheduleFailure) GetPath() []byte {
@@ -11933,7 +11978,7 @@ type Mute struct {
 
 func (x *Mute) Reset() {
 	*x = Mute{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11945,7 +11990,7 @@ func (x *Mute) String() string {
 func (*Mute) ProtoMessage() {}
 
 func (x *Mute) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11958,7 +12003,7 @@ func (x *Mute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mute.ProtoReflect.Descriptor instead.
 func (*Mute) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{133}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *Mute) GetCode() string {
@@ -12874,14 +12919,16 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x11grant_fault_count\x183 \x01(\rR\x0fgrantFaultCount\x12?\n" +
 	"\rending_tokens\x184 \x03(\v2\x1a.claudefs.wire.EndingTokenR\fendingTokens\x12:\n" +
 	"\vwrite_space\x185 \x01(\v2\x19.claudefs.wire.WriteSpaceR\n" +
-	"writeSpace\"\x8a\x01\n" +
+	"writeSpace\"v\n" +
 	"\n" +
 	"WriteSpace\x12\x12\n" +
 	"\x04full\x18\x01 \x01(\bR\x04full\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\x02 \x01(\x04R\tfreeBytes\x12#\n" +
-	"\rrefused_bytes\x18\x03 \x01(\x04R\frefusedBytes\x12$\n" +
-	"\x0erefused_ago_ms\x18\x04 \x01(\x04R\frefusedAgoMs\"?\n" +
+	"free_bytes\x18\x02 \x01(\x04R\tfreeBytes\x125\n" +
+	"\arefusal\x18\x03 \x01(\v2\x1b.claudefs.wire.SpaceRefusalR\arefusal\"A\n" +
+	"\fSpaceRefusal\x12\x15\n" +
+	"\x06age_ms\x18\x01 \x01(\x04R\x05ageMs\x12\x1a\n" +
+	"\bmetadata\x18\x02 \x01(\bR\bmetadata\"?\n" +
 	"\n" +
 	"FileBackup\x12\x1d\n" +
 	"\n" +
@@ -13148,7 +13195,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 134)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 135)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),      // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),          // 1: claudefs.wire.Backup.Action
@@ -13250,46 +13297,47 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*StatusRequest)(nil),       // 97: claudefs.wire.StatusRequest
 	(*StatusReply)(nil),         // 98: claudefs.wire.StatusReply
 	(*WriteSpace)(nil),          // 99: claudefs.wire.WriteSpace
-	(*FileBackup)(nil),          // 100: claudefs.wire.FileBackup
-	(*Admin)(nil),               // 101: claudefs.wire.Admin
-	(*AdminReply)(nil),          // 102: claudefs.wire.AdminReply
-	(*TopReply)(nil),            // 103: claudefs.wire.TopReply
-	(*OpStats)(nil),             // 104: claudefs.wire.OpStats
-	(*HotDir)(nil),              // 105: claudefs.wire.HotDir
-	(*Trace)(nil),               // 106: claudefs.wire.Trace
-	(*Slow)(nil),                // 107: claudefs.wire.Slow
-	(*SlowOp)(nil),              // 108: claudefs.wire.SlowOp
-	(*OpRecord)(nil),            // 109: claudefs.wire.OpRecord
-	(*OpStage)(nil),             // 110: claudefs.wire.OpStage
-	(*InspectReply)(nil),        // 111: claudefs.wire.InspectReply
-	(*HostReport)(nil),          // 112: claudefs.wire.HostReport
-	(*RoundTrip)(nil),           // 113: claudefs.wire.RoundTrip
-	(*FailedDevice)(nil),        // 114: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),          // 115: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),         // 116: claudefs.wire.ReportShard
-	(*Check)(nil),               // 117: claudefs.wire.Check
-	(*Restripe)(nil),            // 118: claudefs.wire.Restripe
-	(*RestripeReply)(nil),       // 119: claudefs.wire.RestripeReply
-	(*CheckReply)(nil),          // 120: claudefs.wire.CheckReply
-	(*Raft)(nil),                // 121: claudefs.wire.Raft
-	(*Snapshot)(nil),            // 122: claudefs.wire.Snapshot
-	(*SnapshotReply)(nil),       // 123: claudefs.wire.SnapshotReply
-	(*ShardKey)(nil),            // 124: claudefs.wire.ShardKey
-	(*PutShard)(nil),            // 125: claudefs.wire.PutShard
-	(*GetShard)(nil),            // 126: claudefs.wire.GetShard
-	(*ShardRange)(nil),          // 127: claudefs.wire.ShardRange
-	(*GetShardReply)(nil),       // 128: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),        // 129: claudefs.wire.DeleteShards
-	(*ListShards)(nil),          // 130: claudefs.wire.ListShards
-	(*ShardInfo)(nil),           // 131: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil),     // 132: claudefs.wire.ListShardsReply
-	(*SessionFault)(nil),        // 133: claudefs.wire.SessionFault
-	(*FetchState)(nil),          // 134: claudefs.wire.FetchState
-	(*ScheduleFailure)(nil),     // 135: claudefs.wire.ScheduleFailure
-	(*Mute)(nil),                // 136: claudefs.wire.Mute
-	(*Activity)(nil),            // 137: claudefs.wire.Activity
-	(*Outage)(nil),              // 138: claudefs.wire.Outage
-	(*Part)(nil),                // 139: claudefs.wire.Part
+	(*SpaceRefusal)(nil),        // 100: claudefs.wire.SpaceRefusal
+	(*FileBackup)(nil),          // 101: claudefs.wire.FileBackup
+	(*Admin)(nil),               // 102: claudefs.wire.Admin
+	(*AdminReply)(nil),          // 103: claudefs.wire.AdminReply
+	(*TopReply)(nil),            // 104: claudefs.wire.TopReply
+	(*OpStats)(nil),             // 105: claudefs.wire.OpStats
+	(*HotDir)(nil),              // 106: claudefs.wire.HotDir
+	(*Trace)(nil),               // 107: claudefs.wire.Trace
+	(*Slow)(nil),                // 108: claudefs.wire.Slow
+	(*SlowOp)(nil),              // 109: claudefs.wire.SlowOp
+	(*OpRecord)(nil),            // 110: claudefs.wire.OpRecord
+	(*OpStage)(nil),             // 111: claudefs.wire.OpStage
+	(*InspectReply)(nil),        // 112: claudefs.wire.InspectReply
+	(*HostReport)(nil),          // 113: claudefs.wire.HostReport
+	(*RoundTrip)(nil),           // 114: claudefs.wire.RoundTrip
+	(*FailedDevice)(nil),        // 115: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),          // 116: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),         // 117: claudefs.wire.ReportShard
+	(*Check)(nil),               // 118: claudefs.wire.Check
+	(*Restripe)(nil),            // 119: claudefs.wire.Restripe
+	(*RestripeReply)(nil),       // 120: claudefs.wire.RestripeReply
+	(*CheckReply)(nil),          // 121: claudefs.wire.CheckReply
+	(*Raft)(nil),                // 122: claudefs.wire.Raft
+	(*Snapshot)(nil),            // 123: claudefs.wire.Snapshot
+	(*SnapshotReply)(nil),       // 124: claudefs.wire.SnapshotReply
+	(*ShardKey)(nil),            // 125: claudefs.wire.ShardKey
+	(*PutShard)(nil),            // 126: claudefs.wire.PutShard
+	(*GetShard)(nil),            // 127: claudefs.wire.GetShard
+	(*ShardRange)(nil),          // 128: claudefs.wire.ShardRange
+	(*GetShardReply)(nil),       // 129: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),        // 130: claudefs.wire.DeleteShards
+	(*ListShards)(nil),          // 131: claudefs.wire.ListShards
+	(*ShardInfo)(nil),           // 132: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil),     // 133: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),        // 134: claudefs.wire.SessionFault
+	(*FetchState)(nil),          // 135: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil),     // 136: claudefs.wire.ScheduleFailure
+	(*Mute)(nil),                // 137: claudefs.wire.Mute
+	(*Activity)(nil),            // 138: claudefs.wire.Activity
+	(*Outage)(nil),              // 139: claudefs.wire.Outage
+	(*Part)(nil),                // 140: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
@@ -13392,7 +13440,7 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	74,  // 97: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
 	87,  // 98: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
 	52,  // 99: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	137, // 100: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	138, // 100: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
 	94,  // 101: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
 	93,  // 102: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
 	95,  // 103: claudefs.wire.Heartbeat.mapped_files:type_name -> claudefs.wire.MappedFile
@@ -13415,47 +13463,48 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	21,  // 120: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
 	19,  // 121: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
 	74,  // 122: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	100, // 123: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	136, // 124: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
-	133, // 125: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	101, // 123: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
+	137, // 124: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
+	134, // 125: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
 	93,  // 126: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
 	95,  // 127: claudefs.wire.StatusReply.mapped_files:type_name -> claudefs.wire.MappedFile
-	138, // 128: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	139, // 128: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
 	14,  // 129: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
-	135, // 130: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	136, // 130: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
 	59,  // 131: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
 	58,  // 132: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
 	99,  // 133: claudefs.wire.StatusReply.write_space:type_name -> claudefs.wire.WriteSpace
-	54,  // 134: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
-	52,  // 135: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
-	104, // 136: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	105, // 137: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	104, // 138: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	108, // 139: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	109, // 140: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	110, // 141: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	115, // 142: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	91,  // 143: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	114, // 144: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	139, // 145: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	112, // 146: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
-	113, // 147: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
-	131, // 148: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
-	124, // 149: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	18,  // 150: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	124, // 151: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	124, // 152: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	127, // 153: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
-	124, // 154: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	124, // 155: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	124, // 156: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	131, // 157: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	90,  // 158: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	159, // [159:159] is the sub-list for method output_type
-	159, // [159:159] is the sub-list for method input_type
-	159, // [159:159] is the sub-list for extension type_name
-	159, // [159:159] is the sub-list for extension extendee
-	0,   // [0:159] is the sub-list for field type_name
+	100, // 134: claudefs.wire.WriteSpace.refusal:type_name -> claudefs.wire.SpaceRefusal
+	54,  // 135: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	52,  // 136: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	105, // 137: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	106, // 138: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	105, // 139: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	109, // 140: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	110, // 141: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	111, // 142: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	116, // 143: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	91,  // 144: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	115, // 145: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	140, // 146: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	113, // 147: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
+	114, // 148: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
+	132, // 149: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
+	125, // 150: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	18,  // 151: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	125, // 152: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	125, // 153: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	128, // 154: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
+	125, // 155: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	125, // 156: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	125, // 157: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	132, // 158: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	90,  // 159: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	160, // [160:160] is the sub-list for method output_type
+	160, // [160:160] is the sub-list for method input_type
+	160, // [160:160] is the sub-list for extension type_name
+	160, // [160:160] is the sub-list for extension extendee
+	0,   // [0:160] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -13471,7 +13520,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   134,
+			NumMessages:   135,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

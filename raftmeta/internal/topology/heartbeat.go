@@ -34,6 +34,7 @@ type heartbeat struct {
 	keys     *wirepb.KeyReport // nil from an older server
 	// diskBytes is the size of the metadata disk. It is zero from a server without a replica.
 	diskBytes uint64
+	givesWay  bool // the server would replace the scheduled backups to free space
 }
 
 // slotID identifies a slot of a placement group.
@@ -67,6 +68,7 @@ func decodeHeartbeat(m *wirepb.Heartbeat, from *wire.Peer) (*heartbeat, error) {
 		return nil, cfs.Errorf("heartbeat", cfs.BadRequest, "%d devices exceed the limit of %d", len(m.Devices), maxDevices)
 	}
 	hb := &heartbeat{received: time.Now(), node: node, key: from.Key, identity: m.Identity, keys: m.Keys, diskBytes: m.MetadataDiskBytes, overhead: map[cfs.DeviceID]uint64{}}
+	hb.givesWay = m.BackupsGiveWay
 	for _, pb := range m.Devices {
 		dev, err := wire.DeviceFromPB(pb)
 		if err != nil {
@@ -188,6 +190,18 @@ func (s *Service) KeyReports() []*wirepb.ServerKeys {
 		list = append(list, server)
 	}
 	return list
+}
+
+// BackupsGiveWay reports whether a live server would replace the scheduled backups to free space.
+func (s *Service) BackupsGiveWay() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, hb := range s.heartbeats {
+		if hb.givesWay && time.Since(hb.received) <= s.cfg.NodeTimeout {
+			return true
+		}
+	}
+	return false
 }
 
 // Overhead returns the bytes that record headers take on a device, or zero if that is unknown.
