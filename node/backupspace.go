@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// giveWayPoll is how often a schedule that gives way checks the free space. Writers may be waiting.
+	// giveWayPoll is how often a schedule that gives way checks the free space.
 	giveWayPoll = time.Second
 	// giveWayRest is the time between two such backups, as a multiple of the first one's duration.
 	giveWayRest = 10

@@ -18,7 +18,7 @@ func testFillPassesStripesWithBadShards(t *testing.T) {
 	c := newCluster(t, 4, 1)
 	c.addGroup(clusterPG, cfs.Geo2p2, dev(1, 0), dev(2, 0), dev(3, 0), dev(3, 0))
 	var stripes []stripe
-	for i := range uint64(damaged + 1) {
+	for i := range damaged + 1 {
 		stripes = append(stripes, c.put(clusterPG, id(i+1), 8192))
 	}
 	for _, st := range stripes[:damaged] {

@@ -103,6 +103,18 @@ func (l *lottery) judge(before, m *cfs.Map, usage func(cfs.PGID) cfs.GroupUsage)
 			}
 		}
 	}
+	// The rebuild of a device that may return is only sure to go on beyond the last eighth.
+	var eighth, remaining, free, lacking uint64
+	for _, d := range m.Devices {
+		if !d.Draining {
+			eighth += d.Capacity / 8
+		}
+		if d.Leaving() || d.State == cfs.StateDown {
+			lacking += held[d.ID]
+		} else {
+			remaining, free = remaining+d.Capacity, free+d.Capacity-min(d.Capacity, held[d.ID])
+		}
+	}
 	for _, g := range m.Groups {
 		perNode, taken := map[cfs.NodeID]int{}, map[cfs.DeviceID]bool{}
 		for _, s := range g.Slots {
@@ -146,6 +158,10 @@ func (l *lottery) judge(before, m *cfs.Map, usage func(cfs.PGID) cfs.GroupUsage)
 					room--
 				}
 				fits := held[d.ID]+usage(g.ID).RawBytes/uint64(len(g.Slots)) <= d.Capacity-d.Capacity/64
+				if !device[s.Device].Draining {
+					share := d.Capacity * eighth / max(remaining, 1)
+					fits = fits && free > eighth+lacking && held[d.ID]+usage(g.ID).RawBytes/uint64(len(g.Slots))+share < d.Capacity
+				}
 				if fits && d.Usable() && up[d.ID.Node()] && !taken[d.ID] && room < int(g.Geometry.M) {
 					l.t.Fatalf("group %s: nothing fills slot %d, where %v could", showGroup(&g), i, d.ID)
 				}

@@ -25,7 +25,7 @@ func damageText(v *testcluster.Server, text []byte) bool {
 
 func TestDeadServerAndBadSectorLoseANamedFile(t *testing.T) {
 	p := threeServers()
-	p.Sites, p.DeviceBytes, p.OutAfter, p.Restripe = []layout{{3, 2}}, layout{3, 2}.smallDeviceBytes(), 5*time.Second, true
+	p.Sites, p.DeviceBytes, p.OutAfter, p.Restripe = []layout{{3, 2}}, 64<<20, 5*time.Second, true
 	simulate(t, p, func(r *run) {
 		s, victim := r.sites[0], bytes.Repeat([]byte("payload\n"), 4<<20/8)
 		s.put("victim", victim)

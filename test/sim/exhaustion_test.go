@@ -325,6 +325,7 @@ func TestAuditExcusesOnlyExhaustedResources(t *testing.T) {
 		heal()
 		time.Sleep(diskNoticeTime) // It allocates its reserve again.
 		heal = target{s, s.Servers[0], r.rng}.fillMetadataDisks(s.Servers...)
+		time.Sleep(diskNoticeTime)
 		want(false, "an unlink on full metadata disks", noRoom("unlink", dir), enospc)
 		want(true, "a create on full metadata disks", newInode("create", root, dir), enospc)
 		want(false, "a close on full metadata disks", acceptedData("close", dir), enospc)

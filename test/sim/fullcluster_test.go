@@ -212,7 +212,7 @@ func TestStatusAndStatfsAgreeWithWriters(t *testing.T) {
 		for ; err == nil; files++ {
 			err = m.writeFile(within(callTimeout), cfs.RootIno, fmt.Sprint(files), 0, content(1, 0, 2<<20))
 		}
-		fs, statErr := m.Statfs(within(callTimeout))
+		fs, statErr := m.client.Statfs(within(callTimeout))
 		r.must(statErr)
 		status := s.status()
 		if cfs.KindOf(err) != cfs.NoSpace || fs.FreeBytes > 0 || status.Space.Free > 0 || !slices.Contains(status.Health.Failing, "cluster-full") {

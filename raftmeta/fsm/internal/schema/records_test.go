@@ -50,7 +50,8 @@ func forms() []form {
 		{"device", recoder(DecodeDevice, EncodeDevice), [][]byte{EncodeDevice(&cfs.Device{ID: 1, UUID: cfs.UUID{1, 15: 2}, State: cfs.StateUp, Capacity: 3, FeedPos: 4})}},
 		{"device with flags", recoder(DecodeDevice, EncodeDevice), [][]byte{EncodeDevice(&cfs.Device{ID: 1, State: cfs.StateDown, Draining: true}),
 			EncodeDevice(&cfs.Device{ID: 1, State: cfs.StateUp, Full: true}), EncodeDevice(&cfs.Device{ID: 1, State: cfs.StateUp, Full: true, Draining: true})}},
-		{"job", recoder(DecodeJob, EncodeJob), [][]byte{EncodeJob(&cfs.Job{Device: 1, Kind: cfs.JobDrain, State: cfs.JobPaused, RateBytes: 2, DoneBytes: 3, TotalBytes: 4, StartedNS: 5, ChangedNS: -6}),
+		{"job", recoder(DecodeJob, EncodeJob), [][]byte{EncodeJob(&cfs.Job{Device: 1, Kind: cfs.JobDrain, State: cfs.JobPaused, RateBytes: 2, DoneBytes: 3, TotalBytes: 4, StartedNS: 5, ChangedNS: -6})}},
+		{"job with a reserve", recoder(DecodeJob, EncodeJob), [][]byte{
 			EncodeJob(&cfs.Job{Device: 1, Kind: cfs.JobRebuild, State: cfs.JobRunning, Reserve: cfs.Reserve{FreeBytes: 7, CapacityBytes: 8}})}},
 		{"change", recoder(func(b []byte) (*ChangeRow, bool) { return DecodeChange(ChangeKey(3, 1), b) }, EncodeChange), [][]byte{
 			EncodeChange(&ChangeRow{Change: cfs.Change{Kind: cfs.OpWrite, TimeNS: -1, Session: 2, UID: 3, GID: 4, Ino: 5, Flags: 6, Mask: 7, Attr: attr, Was: 8,
@@ -131,16 +132,17 @@ func replicationForms() []form {
 
 // shortForms gives the length of each extended record without its extension.
 var shortForms = map[string]int{
-	"extended volume": len(newEncoder(0).Volume(&Volume{})),
-	"suspension":      2,
-	"grant":           len(EncodeGrant(&cfs.Grant{Name: "g"})),
-	"fleet token":     len(EncodeToken(&cfs.Token{})) + TokenHashBytes,
-	"extended inode":  len(EncodeInode(&Inode{})),
-	"extended dirent": len(EncodeDirent(Dirent{})),
-	"extended stripe": len(EncodeStripe(&Stripe{})),
-	"extended group":  len(EncodePG(&cfs.PG{})),
-	"extended change": len(EncodeChange(&ChangeRow{})),
-	"extended image":  len(EncodeImage(&Image{})),
+	"extended volume":    len(newEncoder(0).Volume(&Volume{})),
+	"suspension":         2,
+	"job with a reserve": len(EncodeJob(&cfs.Job{})),
+	"grant":              len(EncodeGrant(&cfs.Grant{Name: "g"})),
+	"fleet token":        len(EncodeToken(&cfs.Token{})) + TokenHashBytes,
+	"extended inode":     len(EncodeInode(&Inode{})),
+	"extended dirent":    len(EncodeDirent(Dirent{})),
+	"extended stripe":    len(EncodeStripe(&Stripe{})),
+	"extended group":     len(EncodePG(&cfs.PG{})),
+	"extended change":    len(EncodeChange(&ChangeRow{})),
+	"extended image":     len(EncodeImage(&Image{})),
 }
 
 // TestRecordsRoundTrip also checks that truncated, extended and newer records are rejected.
