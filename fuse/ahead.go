@@ -6,83 +6,51 @@ import (
 	"syscall"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 )
 
 const (
-	// maxGiven is the size, in bytes, below which a file's content is given to the kernel with its open: larger ones are passed through.
+	// maxGiven is the size, in bytes, below which a file's content is given to the kernel with its
+	// open. Larger files are passed through.
 	maxGiven = cfs.SmallStripe
-	// maxGiving bounds the opens that do so at a time: the kernel takes pages without waiting, but for memory.
+	// maxGiving bounds the opens that do so at a time. The kernel waits only for memory to take pages.
 	maxGiving = 2
 )
 
-// giving is the files whose pages are just being given to the kernel, for small files that are opened for reading, so that read(2) makes
-// no request. Between the look at a file and the kernel's having its pages nobody here may change it, or have pages locked: the kernel
-// hears of no other open meanwhile, and no size is set.
+// giving holds the resources of the opens that fill the page cache, so that read(2) makes no request.
 type giving struct {
-	mu     sync.Mutex
-	of     map[cfs.Ino]chan struct{} // each closed when it is over
-	resize map[cfs.Ino]int           // requests that set the size of an inode
-	bufs   sync.Pool                 // *[maxGiven]byte
+	slots chan struct{} // a semaphore
+	bufs  sync.Pool     // *[maxGiven]byte
 }
 
-// begin reports that nothing stands against giving an inode's pages, until end.
-func (g *giving) begin(i cfs.Ino) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if len(g.of) >= maxGiving || g.of[i] != nil || g.resize[i] > 0 {
-		return false
-	}
-	g.of[i] = make(chan struct{})
-	return true
-}
-
-func (g *giving) end(i cfs.Ino) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	close(g.of[i])
-	delete(g.of, i)
-}
-
-// wait waits while an inode's pages are given. The error is that ctx has ended.
-func (g *giving) wait(ctx context.Context, i cfs.Ino) error {
-	g.mu.Lock()
-	over := g.of[i]
-	g.mu.Unlock()
-	if over == nil {
-		return nil
-	}
-	select {
-	case <-over:
-		return nil
-	case <-ctx.Done():
+// awaitStore waits while an open is filling a file's pages. It fails if ctx ends first.
+func (k *caches) awaitStore(ctx context.Context, i cfs.Ino) error {
+	// Done starts to watch a request, so it is called only if there is a wait.
+	storing := (*kernelcache.Record).Storing
+	if k.holds(i, storing) && !k.awaitRecord(ctx.Done(), i, storing) {
 		return cfs.E("wait for pages", cfs.Canceled, context.Cause(ctx))
 	}
+	return nil
 }
 
-// resizing keeps an inode's pages from being given until resized.
-func (g *giving) resizing(ctx context.Context, i cfs.Ino) error {
-	g.mu.Lock()
-	g.resize[i]++
-	g.mu.Unlock()
-	return g.wait(ctx, i)
-}
-
-func (g *giving) resized(i cfs.Ino) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.resize[i]--; g.resize[i] == 0 {
-		delete(g.resize, i)
-	}
-}
-
-// give gives the kernel all pages of a file that is being opened, if this is the only open of it and they are in the client's memory.
-// Whatever pages the kernel had are written over.
+// give fills the kernel's pages of a file that is being opened, if this is its only open and the
+// client has its content. It overwrites the pages that the kernel had.
 func (fs *fileSystem) give(r *request, h *openFile) bool {
-	if fs.kernel == nil || h.writes() || h.flags&syscall.O_DIRECT != 0 || fs.caches.arePassed(h.ino) || !fs.giving.begin(h.ino) {
+	if fs.kernel == nil || h.writes() || h.flags&syscall.O_DIRECT != 0 {
 		return false
 	}
-	defer fs.giving.end(h.ino)
-	if !fs.AtHand(h.ino, maxGiven-1) { // after begin: who opens it from now on waits
+	select {
+	case fs.giving.slots <- struct{}{}:
+		defer func() { <-fs.giving.slots }()
+	default:
+		return false
+	}
+	k := fs.caches
+	if !k.holds(h.ino, (*kernelcache.Record).BeginStore) {
+		return false
+	}
+	defer k.record(h.ino, (*kernelcache.Record).EndStore)
+	if !fs.AtHand(h.ino, maxGiven-1) { // after BeginStore, so that any later open waits
 		return false
 	}
 	buf, ok := fs.giving.bufs.Get().(*[maxGiven]byte)
@@ -90,16 +58,16 @@ func (fs *fileSystem) give(r *request, h *openFile) bool {
 		buf = new([maxGiven]byte)
 	}
 	defer fs.giving.bufs.Put(buf)
-	fs.caches.pages.begin(h.ino) // as a READ, after which a recall drops them
-	defer fs.caches.pages.end(h.ino)
+	k.record(h.ino, (*kernelcache.Record).BeginIO) // As after a READ, a recall then drops the pages.
+	defer k.record(h.ino, (*kernelcache.Record).EndIO)
 	n, err := h.file.Read(r, buf[:], 0)
-	if err != nil || n == 0 || n == len(buf) { // another has changed it
+	if err != nil || n == 0 || n == len(buf) { // Another client has changed the file.
 		return false
 	}
 	if err := fs.kernel.Store(h.ino, buf[:n]); err != nil {
 		fs.log.Debug("cannot store prefetched pages in the page cache", "ino", uint64(h.ino), "err", err)
 		return false
 	}
-	fs.caches.pagesFilled(h.ino)
+	k.pagesFilled(h.ino)
 	return true
 }

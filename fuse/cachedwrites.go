@@ -1,13 +1,16 @@
 package fuse
 
 import (
-	"os"
 	"runtime"
+	"syscall"
 	"time"
 
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
+	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 )
 
 // Two mounts that write one file through the page cache recall each other's leases. A WRITE that
@@ -18,53 +21,94 @@ import (
 // lockedAfter is how often the invalidation of one page is checked for a wait on the page's lock.
 const lockedAfter = 2 * time.Millisecond
 
-func pageBytes() uint64 { return uint64(os.Getpagesize()) }
+// pageUse is how a WRITE relates to the page cache.
+type pageUse int
 
-// cachedWrite is a write(2) through the page cache that is in progress. The kernel sends one at a
-// time for each file.
-type cachedWrite struct {
-	seq      uint64 // rises with each WRITE
-	active   bool
-	off, end uint64
-	bypassed bool // a recall has dropped pages meanwhile
+const (
+	// writesCached is a write(2) through the page cache.
+	writesCached pageUse = iota
+	// writesBack has pages that a mapping has changed.
+	writesBack
+	// writesDirect is a write past the pages that the kernel sends under the inode's lock.
+	writesDirect
+	// writesConcurrently is a write with O_DIRECT. It may be asynchronous, and then the kernel does
+	// not drop the pages after it.
+	writesConcurrently
+)
+
+func (h *openFile) pageUse(in *gofuse.WriteIn) pageUse {
+	switch {
+	case in.WriteFlags&gofuse.WRITE_CACHE != 0:
+		return writesBack
+	case h.usesPages(in.Flags):
+		return writesCached
+	case in.Flags&syscall.O_DIRECT != 0:
+		return writesConcurrently
+	}
+	return writesDirect
 }
 
-// partialPage returns the offset of the page that the write may have locked.
-func (w *cachedWrite) partialPage() (off uint64, ok bool) {
-	off = (w.end - 1) &^ (pageBytes() - 1)
-	return off, w.end%pageBytes() != 0 || w.off > off
-}
-
-// beginWrite records a cached WRITE, until end is called before its reply.
-func (k *caches) beginWrite(r *request, h *openFile, off uint64, size int) (end func()) {
-	v := h.view
-	v.update(func() {
-		v.write = cachedWrite{seq: v.write.seq + 1, active: size > 0, off: off, end: off + uint64(size)}
-		if page, partial := v.write.partialPage(); !partial || off < page { // It fills a page.
-			v.fills++
-		}
-	})
-	return func() {
-		var w cachedWrite
-		var dropped bool
-		v.update(func() {
-			w, v.write.active = v.write, false
-			dropped = w.bypassed || v.dropping > 0 || v.droppedAt.After(r.start.Add(-2*intoKernel))
-		})
-		if dropped && k.filledDuring(r, h.ino) {
-			k.dropRefilled(h.ino, v, &w)
-		}
+// beginWrite records a WRITE of size bytes before the client gets its data.
+func (k *caches) beginWrite(h *openFile, in *gofuse.WriteIn, size int) {
+	use := h.pageUse(in)
+	if use != writesCached && use != writesBack {
+		return
+	}
+	n := k.lock(h.ino)
+	defer n.Unlock()
+	if h.usesPages(in.Flags) {
+		n.BeginIO()
+	}
+	if use == writesBack {
+		n.WriteBack()
+	} else {
+		n.BeginCachedWrite(kernelcache.Range{Off: in.Offset, End: in.Offset + uint64(size)})
 	}
 }
 
-// dropRefilled is called if the pages of a write may have been dropped and read again before the
-// client had its data. The kernel unlocks them before it sends the WRITE. A READ that has locked
-// one may be queued behind that WRITE, so the wait is bounded.
-func (k *caches) dropRefilled(i cfs.Ino, v *view, w *cachedWrite) {
+// endWrite reverses beginWrite, when the client has taken some bytes. It drops the pages that may
+// have been read without them.
+func (k *caches) endWrite(h *openFile, in *gofuse.WriteIn, written int) {
+	use, r := h.pageUse(in), kernelcache.Range{Off: in.Offset, End: in.Offset + uint64(written)}
+	n := k.lock(h.ino)
+	if use == writesCached && n.Refilled() {
+		w := n.CachedWrite()
+		n.Unlock()
+		k.dropRefilled(h.ino, w)
+		n = k.lock(h.ino)
+	}
+	if written > 0 {
+		n.Wrote(r.End)
+	}
+	switch {
+	case use == writesCached:
+		n.EndCachedWrite()
+	case use == writesBack || h.mode.Backed():
+	case use == writesDirect:
+		if in.Flags&syscall.O_APPEND != 0 {
+			r.End = kernelcache.WholeFile().End // The true end may be beyond the kernel's.
+		}
+		n.WroteDirectly(r)
+	case h.mode == kernel.IOCached || n.HasPages():
+		n.Bypass()
+	}
+	if h.usesPages(in.Flags) {
+		n.EndIO()
+	}
+	bypassed := n.Bypassed()
+	n.Unlock()
+	if bypassed {
+		k.dropSoon(h.ino)
+	}
+}
+
+// dropRefilled drops the pages of a cached write. A READ that has locked one may be queued behind
+// that WRITE, so the wait is bounded.
+func (k *caches) dropRefilled(i cfs.Ino, w kernelcache.CachedWrite) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		k.dropAround(i, v, w)
+		k.dropAround(i, w, w.Range)
 	}()
 	stalled := time.NewTimer(stallTimeout)
 	defer stalled.Stop()
@@ -77,8 +121,7 @@ func (k *caches) dropRefilled(i cfs.Ino, v *view, w *cachedWrite) {
 // dropAroundWrites drops the pages of a shared file whenever a cached write could hold up a recall,
 // until stop is called. The channel receives when that is complete.
 func (k *caches) dropAroundWrites(i cfs.Ino) (dropped <-chan struct{}, stop func()) {
-	v := k.fs.sizer.views.get(i)
-	if v == nil || !k.fs.directMaps || !k.fs.Shared(i) {
+	if !k.fs.directMaps || !k.holds(i, (*kernelcache.Record).IsOpen) || !k.fs.Shared(i) {
 		return nil, func() {}
 	}
 	done, stopped := make(chan struct{}, 1), make(chan struct{})
@@ -86,15 +129,13 @@ func (k *caches) dropAroundWrites(i cfs.Ino) (dropped <-chan struct{}, stop func
 		poll := time.NewTicker(lockedAfter / 2)
 		defer poll.Stop()
 		for last := uint64(0); ; {
-			var w cachedWrite
-			v.update(func() {
-				v.write.bypassed = v.write.bypassed || v.write.active
-				w = v.write
-			})
-			if w.active && w.seq != last { // The last attempt may be waiting for this write's page.
-				last = w.seq
+			n := k.lock(i)
+			w := n.CachedWrite()
+			n.Unlock()
+			if w.Active && w.Seq != last { // The last attempt may be waiting for this write's page.
+				last = w.Seq
 				go func() {
-					k.dropAround(i, v, &w)
+					k.dropAround(i, w, kernelcache.WholeFile())
 					select {
 					case done <- struct{}{}:
 					default:
@@ -111,23 +152,24 @@ func (k *caches) dropAroundWrites(i cfs.Ino) (dropped <-chan struct{}, stop func
 	return done, func() { close(stopped) }
 }
 
-// dropAround drops a file's attributes and pages, without waiting for the reply to w.
-func (k *caches) dropAround(i cfs.Ino, v *view, w *cachedWrite) {
-	k.awaitProtected(i)
-	drop := func(off, size uint64) { k.tell(tellInode, k.fs.kernel.InvalidateInode(i, int64(off), int64(size))) }
-	page, partial := w.partialPage()
+// dropAround drops a file's attributes and the pages in a range that contains w, without waiting
+// for the reply to w.
+func (k *caches) dropAround(i cfs.Ino, w kernelcache.CachedWrite, all kernelcache.Range) {
+	drop := func(r kernelcache.Range) {
+		if r.Off < r.End {
+			k.tell(tellInode, k.dropPages(i, r))
+		}
+	}
+	page, partial := w.PartialPage()
 	if !partial {
-		drop(0, 0)
+		drop(all)
 		return
 	}
-	if drop(page+pageBytes(), 0); page > 0 {
-		drop(0, page)
+	drop(kernelcache.Range{Off: page.End, End: all.End})
+	drop(kernelcache.Range{Off: all.Off, End: page.Off})
+	if k.holds(i, (*kernelcache.Record).HasPages) {
+		k.dropUnlessLocked(func() { drop(page) })
 	}
-	var filled bool
-	if v.update(func() { filled = v.fills > v.dropped }); !filled {
-		return
-	}
-	k.dropUnlessLocked(func() { drop(page, pageBytes()) })
 }
 
 // dropUnlessLocked calls drop, and waits until it has returned or waits for a page's lock. On a

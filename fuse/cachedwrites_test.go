@@ -34,7 +34,7 @@ func TestPageThatIsReadAgainDuringItsWrite(t *testing.T) {
 		_, err := writer.WriteAt(data, 0)
 		written <- err
 	}()
-	s.fs.pageCache.invalidate(<-arrived)
+	s.fs.caches.distrustPages(<-arrived)
 	during, err := os.ReadFile(path)
 	close(proceed)
 	check(t, <-written)

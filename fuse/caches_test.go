@@ -2,18 +2,21 @@ package fuse
 
 import (
 	"bytes"
-	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 	"github.com/claudefs/claudefs/internal/mountinfo"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
@@ -124,29 +127,6 @@ func TestMountsBelowStay(t *testing.T) {
 	}
 }
 
-// TestRecent: what was noted is known, and there is a bound.
-func TestRecent(t *testing.T) {
-	r := &recent{}
-	if r.has(5, time.Hour) || !r.note(5) || !r.has(5, time.Hour) || r.has(5, 0) {
-		t.Error("has does not follow note")
-	}
-	for at := range r.shard { // one generation, however slow the machine
-		r.note(cfs.Ino(at))
-		r.shard[at].turned = time.Now().Add(time.Hour)
-	}
-	refused := 0
-	for i := range cfs.Ino(2 * recentShards * maxRecent) {
-		if !r.note(i) {
-			refused++
-		}
-	}
-	known := 0
-	r.each(func(cfs.Ino) { known++ })
-	if refused == 0 || known > 2*recentShards*maxRecent {
-		t.Errorf("%d were refused, %d are known", refused, known)
-	}
-}
-
 // A small file that is in the client's memory is in the kernel's pages with its open, as it is then, whatever was there before.
 func TestSmallFilesComeWithTheOpen(t *testing.T) {
 	m := newMemFS()
@@ -200,39 +180,39 @@ func TestSmallFilesComeWithTheOpen(t *testing.T) {
 	}
 }
 
-// While the kernel gets a file's pages with an open, others who open it wait, and its size is not set.
-func TestGiving(t *testing.T) {
-	g := &newFileSystem(backend{}, slog.New(slog.DiscardHandler), NewMetrics(nil)).giving
-	check(t, g.resizing(t.Context(), 1))
-	if g.begin(1) {
-		t.Error("pages are given while the size is set")
-	}
-	g.resized(1)
-	for i := range cfs.Ino(maxGiving) {
-		if !g.begin(1 + i) {
-			t.Fatal("nothing stands against it")
+// A truncation or another open would be overwritten with older data.
+func TestStoreExcludesTruncationsAndOpens(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
+		const ino = 7
+		fs := newFileSystem(backend{}, slog.New(slog.DiscardHandler), NewMetrics(nil))
+		beginStore := func() bool { return fs.caches.holds(ino, (*kernelcache.Record).BeginStore) }
+		fs.countHandle(&openFile{ino: ino}, 1)
+		if !beginStore() || beginStore() {
+			t.Fatal("exactly one store should begin")
 		}
-	}
-	if g.begin(1) || g.begin(100) {
-		t.Error("pages are given twice, or to more than may be")
-	}
-	over := make(chan struct{})
-	go func() {
-		defer close(over)
-		if err := errors.Join(g.wait(t.Context(), 1), g.resizing(t.Context(), 2)); err != nil {
-			t.Error(err)
-		}
-	}()
-	g.end(1)
-	select {
-	case <-over:
-		t.Error("the size is set while pages are given")
-	case <-time.After(10 * time.Millisecond):
-	}
-	g.end(2)
-	<-over
-	g.resized(2)
-	if len(g.of)+len(g.resize) != 0 {
-		t.Errorf("%v and %v are left", g.of, g.resize)
-	}
+		var storing atomic.Bool
+		var wg sync.WaitGroup
+		storing.Store(true)
+		wg.Go(func() {
+			if err := fs.caches.awaitStore(t.Context(), ino); err != nil || storing.Load() {
+				t.Errorf("an open has not waited for the store: %v", err)
+			}
+		})
+		wg.Go(func() {
+			r := fs.begin(opSetAttr, nil, &gofuse.InHeader{})
+			_, err := fs.sizer.truncate(r, ino, func() (cfs.Attr, error) {
+				if storing.Load() || beginStore() {
+					t.Error("a truncation and a store overlap")
+				}
+				return cfs.Attr{}, nil
+			})
+			if status := r.end(err); !status.Ok() {
+				t.Error(status)
+			}
+		})
+		time.Sleep(time.Minute)
+		storing.Store(false)
+		fs.caches.record(ino, (*kernelcache.Record).EndStore)
+		wg.Wait()
+	})
 }

@@ -107,6 +107,9 @@ type procThreads struct{}
 // Exiting reports whether a thread is gone or exiting.
 func (procThreads) Exiting(tid uint32) bool { return goneOrFlagged(tid, exiting) }
 
+// Gone implements fusehost.Exits. Unlike /proc, kill(2) tells a hidden thread from an absent one.
+func (procThreads) Gone(tid uint32) bool { return unix.Kill(int(tid), 0) == unix.ESRCH }
+
 // Process implements fusehost.Threads.
 func (procThreads) Process(tid uint32) uint32 {
 	status, _ := statusOf(tid, "status")

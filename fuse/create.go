@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
+	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -81,11 +82,10 @@ func (fs *fileSystem) openCreated(r *request, k entryKey, f file, a *cfs.Attr, f
 	} else {
 		fs.setMode(h, fs.pass.OpenNew(r, &h.pass, a, f, h.flags), &out.OpenOut)
 	}
-	v := fileVersion{a.ContentVersion(), fs.mark(a.Ino)}
-	fs.pageCache.validate(h.ino, v, false)
-	fs.pageCache.confirm(a.Ino, v) // A new file has no pages.
-	h.view.trust()
-	h.view.opened(a, v)
+	v := fs.versionOf(a)
+	fs.caches.record(a.Ino, func(n *kernelcache.Record) { n.Created(a, v) })
+	h.opening.Store(r.reply())
+	r.createdFile = true
 	fs.setBare(a.Ino)
 	fs.fillEntry(r, &out.EntryOut, k, a)
 	return nil
@@ -112,7 +112,6 @@ func (fs *fileSystem) openExisting(r *request, k entryKey, a *cfs.Attr, in *gofu
 	} else if in.Flags&syscall.O_TRUNC != 0 {
 		a.Size = 0
 	}
-	fs.caches.force(r, a)
 	fs.fillEntry(r, &out.EntryOut, k, a)
 	return nil
 }

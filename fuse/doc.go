@@ -7,6 +7,7 @@
 // lossguard.go fails the calls that would vouch for a lost change. The other parts are packages:
 //
 //	internal/kernel       the /dev/fuse and io_uring transports, and notifications
+//	internal/kernelcache  the record of what the kernel caches of each inode
 //	internal/passthrough  files that the kernel reads and writes in the cache directory
 //	internal/handover     the state that a new daemon takes over, or recovers after a crash
 //	internal/pageflush    the helper process that writes back mappings
@@ -26,7 +27,7 @@
 // invalidates them before the client acknowledges a recall (caches.go, entries.go), so a program
 // sees a change on another mount once that call has returned. The limits of this, and why it does
 // not deadlock, are in docs/dev/design/fuse.md. After a suspension of the machine,
-// the kernel also uses its caches for the rest of maxKernelTTL.
+// the kernel also uses its caches for the rest of their timeouts.
 //
 // A mounted snapshot is cached for as long as its one lease lasts, and needs no OPEN (snapshot.go).
 //

@@ -13,53 +13,65 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // TestEntryRecallTimes checks how long a recall waits, for each way that the kernel can respond.
 func TestEntryRecallTimes(t *testing.T) {
-	const timeout = entryTTL + replyDelay
+	const timeout, replyDelay = kernelcache.MaxEntryLife, kernelcache.MaxReplyDelay
 	if timeout >= client.ForgetTimeout {
 		t.Fatalf("an entry lasts %v, but a recall waits only %v", timeout, client.ForgetTimeout)
 	}
 	succeed := func(entryKey) error { return nil }
 	k := entryKey{cfs.RootIno, "name"}
 	for name, c := range map[string]struct {
-		notify   func(entryKey) error
-		unlocked bool
-		age      time.Duration
-		want     time.Duration
+		notify              func(entryKey) error
+		unlocked, confirmed bool
+		age                 time.Duration
+		want                time.Duration
 	}{
-		"notified":              {notify: succeed},
-		"reply still in flight": {notify: succeed, unlocked: true, age: 10 * time.Millisecond, want: replyDelay - 10*time.Millisecond},
-		"reply stored":          {notify: succeed, unlocked: true, age: replyDelay},
-		"no EXPIRE_ONLY":        {age: 100 * time.Millisecond, want: timeout - 100*time.Millisecond},
-		"already expired":       {age: timeout},
-		"ENOENT":                {notify: func(entryKey) error { return unix.ENOENT }, want: timeout},
-		"directory locked":      {notify: func(entryKey) error { time.Sleep(time.Second); return nil }, want: timeout},
+		"notified":                  {notify: succeed},
+		"reply still in flight":     {notify: succeed, unlocked: true, age: 10 * time.Millisecond, want: replyDelay - 10*time.Millisecond},
+		"reply confirmed":           {notify: succeed, unlocked: true, confirmed: true},
+		"reply stored":              {notify: succeed, unlocked: true, age: replyDelay},
+		"no EXPIRE_ONLY":            {age: 100 * time.Millisecond, want: timeout - 100*time.Millisecond},
+		"no EXPIRE_ONLY, confirmed": {confirmed: true, want: timeout - replyDelay},
+		"already expired":           {age: timeout},
+		"ENOENT":                    {notify: func(entryKey) error { return unix.ENOENT }, want: timeout},
+		"directory locked":          {notify: func(entryKey) error { time.Sleep(time.Second); return nil }, want: timeout},
 	} {
-		for how, forget := range map[string]func(*entryCache){
-			"entry":     func(e *entryCache) { e.forgetEntry(k) },
-			"directory": func(e *entryCache) { e.forgetDir(k.dir) },
-			"all":       (*entryCache).forgetAll,
+		for how, forget := range map[string]func(*caches){
+			"entry":     func(c *caches) { c.ForgetEntry(k.dir, k.name) },
+			"directory": func(c *caches) { c.ForgetNames(k.dir) },
+			"all":       (*caches).invalidateMetadata,
 		} {
 			testkit.Bubble(t, func(t *testing.T) {
-				e := newEntryCache()
+				fs := newFileSystem(backend{}, nil, nil)
 				if c.notify != nil {
-					e.notify.Store(&c.notify)
+					fs.caches.entries.notify.Store(&c.notify)
 				}
-				e.grant(entryKey{k.dir + inoTableShards, "expires first"}, false)
-				time.Sleep(timeout - time.Millisecond) // The grant below outlives its generation.
-				e.grant(k, c.unlocked)
-				time.Sleep(max(c.age, time.Millisecond))
-				start := time.Now().Add(c.age - max(c.age, time.Millisecond))
-				if forget(e); c.want > 0 && time.Since(start) != c.want || c.want == 0 && time.Since(start) > time.Millisecond {
-					t.Errorf("%s, %s: waited %v, want %v", name, how, time.Since(start), c.want)
+				grant := func() bool {
+					r := &request{fs: fs, op: opLookup}
+					defer r.reply().Send(fs.caches.now())
+					if c.confirmed {
+						defer r.reply().Confirm(fs.caches.now())
+					}
+					return fs.caches.entries.grant(r, k, c.unlocked)
 				}
-				if contended := !e.grant(k, false); contended != (c.want > 0 && how != "all") {
+				time.Sleep(timeout) // The grant below outlives a sweep.
+				grant()
+				time.Sleep(c.age)
+				start := time.Now()
+				forget(fs.caches)
+				if waited := time.Since(start); waited != c.want {
+					t.Errorf("%s, %s: waited %v, want %v", name, how, waited, c.want)
+				}
+				if contended := !grant(); contended != (c.want > 0 && how != "all") {
 					t.Errorf("%s, %s: contended is %v", name, how, contended)
 				}
-				if time.Sleep(contendedFor); !e.grant(k, false) {
+				time.Sleep(10 * time.Second)
+				if !grant() {
 					t.Errorf("%s, %s: the directory stays contended", name, how)
 				}
 			})

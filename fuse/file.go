@@ -16,6 +16,7 @@ import (
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/internal/handover"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
+	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 	"github.com/claudefs/claudefs/fuse/internal/passthrough"
 	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/perm"
@@ -36,12 +37,13 @@ type openFile struct {
 	fresh    bool // the open created or truncated the file
 
 	noPrivs atomic.Pointer[noPrivs] // nil until a write has checked
+	// opening is the reply to the open, if a record waits for it. Any use of the handle confirms it.
+	opening atomic.Pointer[kernelcache.Reply]
 	// unconfirmed is set if the open drops the file's pages. The kernel does that after the reply, so
 	// they are certain to be gone only at the handle's first request.
-	unconfirmed atomic.Pointer[fileVersion]
+	unconfirmed atomic.Pointer[kernelcache.Version]
 
 	mode kernel.IOMode
-	view *view
 	pass passthrough.Handle
 
 	// other is the same file with O_APPEND the other way round, opened when first
@@ -107,14 +109,15 @@ func (fs *fileSystem) install(r *request, ino cfs.Ino, f file, flags uint32, out
 // countHandle records that the kernel gets (1) or has released (-1) a handle.
 func (fs *fileSystem) countHandle(h *openFile, by int) {
 	fs.metrics.open.Add(float64(by))
-	fs.pageCache.countHandle(h.ino, by)
-	v := fs.sizer.views.ref(h.ino, by)
-	if h.canStore() {
-		v.update(func() { v.storers += by })
+	n := fs.caches.lock(h.ino)
+	defer n.Unlock()
+	if by < 0 {
+		n.Release(h.canStore())
+		return
 	}
-	if by > 0 {
-		h.view = v
-		v.setMode(h.mode)
+	n.Open(h.canStore())
+	if h.mode.Backed() {
+		n.UsePassthrough()
 	}
 }
 
@@ -152,7 +155,7 @@ func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) e
 	if err != nil {
 		return gone(err)
 	}
-	if err := fs.giving.wait(r, ino); err != nil {
+	if err := fs.caches.awaitStore(r, ino); err != nil {
 		return fs.abandon(r, &openFile{ino: ino, file: f}, err)
 	}
 	h, err := fs.install(r, ino, f, in.Flags, out)
@@ -180,14 +183,16 @@ func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) e
 	if !h.needsFlush() {
 		out.OpenFlags |= gofuse.FOPEN_NOFLUSH
 	}
-	if !fs.caches.mayBeChanging(ino) {
-		h.view.trust()
+	if !fs.Shared(ino) {
+		fs.caches.record(ino, (*kernelcache.Record).TrustSize)
 	}
 	if h.mode == kernel.IOCached && fs.keepPages(r, h) {
 		out.OpenFlags |= gofuse.FOPEN_KEEP_CACHE
 	} else {
-		h.view.emptied()
+		reply := r.reply()
+		fs.caches.record(ino, func(n *kernelcache.Record) { n.OpenDrops(reply) })
 	}
+	h.opening.Store(r.tracked)
 	if h.flags&syscall.O_ACCMODE != syscall.O_WRONLY && !h.fresh { // It may be sent or mapped.
 		fs.sizer.sync(r, ino)
 	}
@@ -198,14 +203,14 @@ func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) e
 func (fs *fileSystem) keepPages(r *request, h *openFile) bool {
 	a, v, valid := fs.validatePages(r, h)
 	if a.Ino != 0 {
-		h.view.opened(&a, v)
+		fs.caches.record(h.ino, func(n *kernelcache.Record) { n.Opened(&a, v) })
 	}
 	switch {
 	case valid:
 		fs.metrics.opens.kept.Inc()
 		fs.caches.pagesFilled(h.ino)
 	case fs.give(r, h):
-		fs.pageCache.confirm(h.ino, v)
+		fs.caches.confirmPages(h.ino, v)
 		fs.metrics.opens.given.Inc()
 	default:
 		h.unconfirmed.Store(new(v))
@@ -232,34 +237,32 @@ func (fs *fileSystem) emptied(r *request, h *openFile, in *gofuse.OpenIn) error 
 
 // resizing calls do, which sets the size of an inode.
 func (fs *fileSystem) resizing(r *request, i cfs.Ino, do func() (cfs.Attr, error)) (cfs.Attr, error) {
-	defer fs.giving.resized(i)
-	if err := fs.giving.resizing(r, i); err != nil {
-		return cfs.Attr{}, err
-	}
-	return fs.sizer.truncate(i, func() (cfs.Attr, error) { return fs.pass.Resize(r, i, do) })
+	return fs.sizer.truncate(r, i, func() (cfs.Attr, error) { return fs.pass.Resize(r, i, do) })
 }
 
 // validatePages returns the current attributes and version of a handle's file, and reports whether
-// the kernel's pages hold that version. See pageCache.validate.
-func (fs *fileSystem) validatePages(r *request, h *openFile) (cfs.Attr, fileVersion, bool) {
+// the kernel's pages hold that version. See kernelcache.Record.Validate.
+func (fs *fileSystem) validatePages(r *request, h *openFile) (cfs.Attr, kernelcache.Version, bool) {
 	a, err := fs.inodes.GetAttr(r, h.ino)
 	if err != nil {
-		fs.pageCache.invalidate(h.ino)
-		return cfs.Attr{}, fileVersion{}, false
+		fs.caches.distrustPages(h.ino)
+		return cfs.Attr{}, kernelcache.Version{}, false
 	}
 	if fs.WritesLost(h.ino, time.Time{}) != nil { // A loss after a close leaves the version as it was.
-		fs.pageCache.invalidate(h.ino)
+		fs.caches.distrustPages(h.ino)
 	}
 	leased, lease := fs.LeasedAttr(h.ino)
-	v := fileVersion{a.ContentVersion(), lease.Mark}
-	return a, v, fs.pageCache.validate(h.ino, v, lease.TTL > 0 && leased.Gen == a.Gen) && !fs.caches.arePassed(h.ino)
+	v := kernelcache.Version{Gen: a.ContentVersion(), Mark: lease.Mark}
+	n := fs.caches.lock(h.ino)
+	defer n.Unlock()
+	return a, v, n.Validate(v, lease.TTL > 0 && leased.Gen == a.Gen)
 }
 
 // distrust has the next open drop the kernel's pages of a file whose writes have
 // failed: they may hold what never arrived.
 func (fs *fileSystem) distrust(h *openFile, err error) {
 	if err != nil {
-		fs.pageCache.invalidate(h.ino)
+		fs.caches.distrustPages(h.ino)
 	}
 }
 
@@ -272,8 +275,11 @@ func (fs *fileSystem) handle(fh uint64) (*openFile, error) {
 	if !ok {
 		return nil, cfs.Errorf("handle", cfs.Closed, "%d is not open", fh)
 	}
+	if reply := h.opening.Load(); reply != nil && h.opening.CompareAndSwap(reply, nil) {
+		reply.Confirm(fs.caches.now())
+	}
 	if v := h.unconfirmed.Load(); v != nil && h.unconfirmed.CompareAndSwap(v, nil) {
-		fs.pageCache.confirm(h.ino, *v)
+		fs.caches.confirmPages(h.ino, *v)
 	}
 	return h, nil
 }
@@ -304,18 +310,9 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 		}
 		return 0, r.end(err)
 	}
-	if h.usesPages(in.Flags) {
-		fs.caches.pages.begin(h.ino)
-		defer fs.caches.pages.end(h.ino)
-		if in.WriteFlags&gofuse.WRITE_CACHE == 0 {
-			defer fs.caches.beginWrite(r, h, in.Offset, len(data))()
-		} else {
-			h.view.filled()
-		}
-	}
-	if h.usesPages(in.Flags) || in.WriteFlags&gofuse.WRITE_CACHE != 0 {
-		fs.pageCache.noteWrite(h.ino)
-	}
+	var n int
+	fs.caches.beginWrite(h, in, len(data))
+	defer func() { fs.caches.endWrite(h, in, n) }()
 	mapped := in.WriteFlags&gofuse.WRITE_CACHE != 0
 	r.origin = client.Origin{Opened: h.opened, Deferred: mapped, Mapped: mapped}
 	if r.origin.Deferred {
@@ -333,7 +330,7 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 	} else {
 		fs.warnOfSharedMapping(h.ino)
 	}
-	n, err := h.pass.Write(r, f, data, in.Offset, in.Flags&syscall.O_APPEND != 0)
+	n, err = h.pass.Write(r, f, data, in.Offset, in.Flags&syscall.O_APPEND != 0)
 	if direct {
 		fs.evictBypassedPages(h, in.Offset, n) // A page fault may have cached the old data meanwhile.
 	}
@@ -341,13 +338,6 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 		err = f.Sync(r)
 	}
 	fs.distrust(h, err)
-	// The kernel drops the pages before a write past them, but not those that are read during it.
-	if in.Flags&syscall.O_DIRECT != 0 && h.mode == kernel.IOCached || direct && h.mode == kernel.IOShared && fs.caches.filledDuring(r, h.ino) {
-		fs.caches.pagesPassed(h.ino)
-	}
-	if n > 0 {
-		h.view.wrote(in.Offset + uint64(n))
-	}
 	fs.metrics.bytes.written.Add(float64(n))
 	fs.users.Wrote(in.Uid, n)
 	if n > 0 && n < len(data) && (in.Flags|h.flags)&syscall.O_DSYNC == 0 {

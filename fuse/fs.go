@@ -37,7 +37,6 @@ type fileSystem struct {
 	log     *slog.Logger
 	metrics *Metrics
 
-	pageCache *pageCache
 	// bare is the mark of the lease under which a file is known to have no
 	// security.capability, which the kernel asks for at the first write after each
 	// look at the attributes.
@@ -111,10 +110,9 @@ func newFileSystem(b backend, log *slog.Logger, m *Metrics) *fileSystem {
 		jobs:            jobCache{source: procThreads{}},
 		signalGrace:     hiddenSignalGrace,
 		mappingWarnings: mappingWarnings{rate: rate.Sometimes{First: mappingWarningBurst, Interval: time.Minute}},
-		pageCache:       newPageCache(),
 		lockWaits:       make(chan struct{}, maxLockWaits),
 		stop:            make(chan struct{}),
-		giving:          giving{of: map[cfs.Ino]chan struct{}{}, resize: map[cfs.Ino]int{}},
+		giving:          giving{slots: make(chan struct{}, maxGiving)},
 	}
 	fs.guardLosses()
 	fs.caches, fs.rechecker.fs = newCaches(fs), fs
@@ -200,22 +198,21 @@ func (fs *fileSystem) fillEntry(r *request, out *gofuse.EntryOut, k entryKey, a 
 	if out.NodeId = fs.nodeFor(r, k, a); out.NodeId == uint64(a.Ino) {
 		fs.snapshot.count(a.Ino, 1)
 		out.SetEntryTimeout(fs.entryTimeout(r, k, a.Ino))
-		out.SetAttrTimeout(fs.attrTTL(a))
+		out.SetAttrTimeout(fs.attrTTL(r, a))
 	}
 	if r.op == opLookup {
 		fs.sizer.guardReply(a)
 	}
-	fs.fillAttr(&out.Attr, a)
+	fs.fillAttr(r, &out.Attr, a)
 }
 
-// fillAttr converts attributes for the kernel.
-func (fs *fileSystem) fillAttr(out *gofuse.Attr, a *cfs.Attr) {
+// fillAttr converts attributes for the reply to r.
+func (fs *fileSystem) fillAttr(r *request, out *gofuse.Attr, a *cfs.Attr) {
 	if a.IsDir() && a.Ino != cfs.RootIno {
 		fs.retries.dirs.swap(a.Ino, 0)
 		fs.workDirs.shown(a, false)
-	} else if a.IsRegular() {
-		fs.sizer.views.get(a.Ino).reported(a)
 	}
+	fs.caches.reportSize(r, a)
 	out.Ino = shownIno(a.Ino, fs.liveInodes)
 	out.Size = a.Size
 	out.Blocks = a.Blocks

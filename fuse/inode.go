@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 	"github.com/claudefs/claudefs/internal/mountctl"
 	"github.com/claudefs/claudefs/perm"
 )
@@ -16,14 +17,14 @@ import (
 func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.AttrOut) gofuse.Status {
 	r := fs.begin(opGetAttr, cancel, &in.InHeader)
 	fs.movedDirs.observe(r, "")
-	use := useAttrs
+	use := kernelcache.UseAttrs
 	if in.Flags()&gofuse.FUSE_GETATTR_FH != 0 {
-		use = useSize
+		use = kernelcache.UseSize
 	}
 	a, err := fs.sizer.getAttr(r, r.node, use)
 	if err == nil {
-		out.SetTimeout(r.nodeTTL(fs.preparedTTL(&a)))
-		fs.fillAttr(&out.Attr, &a)
+		out.SetTimeout(r.nodeTTL(fs.preparedTTL(r, &a)))
+		fs.fillAttr(r, &out.Attr, &a)
 		fs.rechecker.replied(r, out)
 	}
 	return r.end(gone(err))
@@ -32,12 +33,12 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out 
 // Statx is statx(2) where it asks for what GETATTR lacks: the time of birth.
 func (fs *fileSystem) Statx(cancel <-chan struct{}, in *gofuse.StatxIn, out *gofuse.StatxOut) gofuse.Status {
 	r := fs.begin(opStatx, cancel, &in.InHeader)
-	a, err := fs.sizer.getAttr(r, r.node, useAttrs)
+	a, err := fs.sizer.getAttr(r, r.node, kernelcache.UseAttrs)
 	if err != nil {
 		return r.end(gone(err))
 	}
-	out.SetTimeout(r.nodeTTL(fs.preparedTTL(&a)))
-	fs.sizer.views.get(a.Ino).reported(&a)
+	out.SetTimeout(r.nodeTTL(fs.preparedTTL(r, &a)))
+	fs.caches.reportSize(r, &a)
 	out.Mask = unix.STATX_BASIC_STATS | unix.STATX_BTIME
 	out.Blksize = preferredIOBytes
 	out.Ino, out.Size, out.Blocks = shownIno(a.Ino, fs.liveInodes), a.Size, a.Blocks
@@ -85,7 +86,7 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out 
 		}
 	}
 	if err == nil && mask&cfs.SetMode != 0 && perm.HasSetID(want.Mode) {
-		defer fs.caches.privs.invalidate(ino)
+		defer fs.caches.changePrivileges(ino)
 		err = fs.pass.PushInode(r, ino) // Earlier writes must not clear the bits.
 	}
 	set := func() (cfs.Attr, error) { return fs.inodes.SetAttr(r, cred(&in.InHeader), ino, mask, want) }
@@ -106,9 +107,8 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out 
 		if a.IsDir() && r.standIn == 0 {
 			fs.workDirs.shown(&a, true)
 		}
-		fs.caches.force(r, &a)
-		out.SetTimeout(r.nodeTTL(fs.attrTTL(&a)))
-		fs.fillAttr(&out.Attr, &a)
+		out.SetTimeout(r.nodeTTL(fs.attrTTL(r, &a)))
+		fs.fillAttr(r, &out.Attr, &a)
 	}
 	return r.end(gone(err))
 }
@@ -288,7 +288,7 @@ func (fs *fileSystem) SetXAttr(cancel <-chan struct{}, in *gofuse.SetXAttrIn, na
 		lacking.forget(cfs.Ino(in.NodeId))
 	}
 	if name == perm.CapabilityXattr {
-		defer fs.caches.privs.invalidate(cfs.Ino(in.NodeId))
+		defer fs.caches.changePrivileges(cfs.Ino(in.NodeId))
 		if err := fs.pass.PushForCapability(r, cfs.Ino(in.NodeId)); err != nil {
 			return r.end(gone(err))
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse/filecache"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
+	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 	"github.com/claudefs/claudefs/fuse/internal/passthrough"
 )
 
@@ -27,7 +28,9 @@ func (fs *fileSystem) unpinned(i cfs.Ino, flags uint32) kernel.IOMode {
 // setMode records the I/O mode of a new handle, and puts it into the reply.
 func (fs *fileSystem) setMode(h *openFile, mode kernel.IOMode, out *gofuse.OpenOut) {
 	h.mode, h.slot = mode, fs.handleLog.AddHandle(out.Fh, h.ino, h.flags, mode, 0, h.opener)
-	h.view.setMode(mode)
+	if mode.Backed() {
+		fs.caches.record(h.ino, (*kernelcache.Record).UsePassthrough)
+	}
 	out.OpenFlags |= mode.OpenFlags()
 	out.BackingID = h.pass.BackingID()
 }
@@ -38,7 +41,7 @@ func (fs *fileSystem) newPassthrough(cache *filecache.Cache, writes bool) *passt
 		Cache: cache, Files: passFiles{fs.backend}, Rights: fs.backend, Logger: fs.log,
 		Writes: writes, Tuning: fs.passTuning, UnpinnedMode: fs.unpinned,
 		OnOpen:       func(o passthrough.Outcome) { fs.metrics.passed[o].Inc() },
-		OnStalePages: fs.pageCache.invalidate, OnMappedWrite: fs.warnOfSharedMapping,
+		OnStalePages: fs.caches.distrustPages, OnMappedWrite: fs.warnOfSharedMapping,
 	})
 }
 

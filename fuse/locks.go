@@ -294,7 +294,7 @@ func (fs *fileSystem) freshen(r *request, h *openFile) {
 		fs.log.Warn("cannot invalidate the page cache of a file", "ino", uint64(h.ino), "err", err)
 		return
 	}
-	fs.pageCache.confirm(h.ino, v)
+	fs.caches.confirmPages(h.ino, v)
 }
 
 // unlockAll ends what an owner has locked through any handle of an inode.

@@ -61,9 +61,10 @@ const flusherHandle = math.MaxUint64
 // writeBackMappings gives the client the stores through mappings of a file. If the flusher cannot,
 // it drops the pages, which is the only way that a notification has.
 func (k *caches) writeBackMappings(i cfs.Ino) error {
-	var mappable, backed bool
-	v := k.fs.sizer.views.get(i)
-	if v.update(func() { mappable, backed = v.storers > 0, v.backed }); !mappable {
+	n := k.lock(i)
+	mappable, backed := n.Mappings()
+	n.Unlock()
+	if !mappable {
 		return nil
 	}
 	if !backed && k.flusher.Flush(uint64(i)) == nil {

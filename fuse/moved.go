@@ -27,9 +27,10 @@ const (
 	offerTTL = 3 * time.Second
 	// probeWait bounds the wait for the outcome of an offer. It outlasts a request that holds the
 	// directory's lock during a recall. A successful rmdir(2) holds that lock itself and would always
-	// wait that long, so it gets briefWait, and an unknown system call gets replyDelay.
-	probeWait = 2 * client.ForgetTimeout
-	briefWait = 10 * time.Millisecond
+	// wait that long, so it gets briefWait, and an unknown system call gets unknownWait.
+	probeWait   = 2 * client.ForgetTimeout
+	briefWait   = 10 * time.Millisecond
+	unknownWait = 50 * time.Millisecond
 )
 
 // movedDirs keeps ESTALE away from directories that another mount has moved to another parent.
@@ -252,7 +253,7 @@ func (m *movedDirs) hasFailed(r *request, o moveOffer) bool {
 		if removesEntry(call) {
 			wait = briefWait
 		} else if call == 0 {
-			wait = replyDelay
+			wait = unknownWait
 		}
 		err := m.kernel.probe(o.key, wait)
 		absent := errors.Is(err, unix.ENOENT)

@@ -59,7 +59,7 @@ func (fs *fileSystem) lookupInherited(r *request, h *gofuse.InHeader, k entryKey
 // Forget reports that the kernel has evicted an inode with its pages. A node ID is an inode number,
 // so there is no node to release.
 func (fs *fileSystem) Forget(node, lookups uint64) {
-	fs.pageCache.invalidate(cfs.Ino(node))
+	fs.caches.distrustPages(cfs.Ino(node))
 	fs.replacedViews.forget(cfs.Ino(node))
 	fs.snapshot.count(cfs.Ino(node), -int64(lookups))
 }
@@ -133,7 +133,6 @@ func (fs *fileSystem) Link(cancel <-chan struct{}, in *gofuse.LinkIn, name strin
 	a, err := fs.namespace.Link(r, cred(&in.InHeader), cfs.Ino(in.Oldnodeid), cfs.Ino(in.NodeId), name)
 	if err == nil {
 		fs.workDirs.copies.forget(a.Ino)
-		fs.caches.force(r, &a)
 		fs.fillEntry(r, out, entryKey{cfs.Ino(in.NodeId), name}, &a)
 	}
 	return r.end(err)
@@ -145,7 +144,7 @@ func (fs *fileSystem) Unlink(cancel <-chan struct{}, h *gofuse.InHeader, name st
 	if err := fs.rechecker.checkPath(r, changeEntries, 0); err != nil {
 		return r.end(err)
 	}
-	return r.end(fs.removed(h, name, fs.namespace.Unlink(r, cred(h), cfs.Ino(h.NodeId), name)))
+	return r.end(fs.removed(r, h, name, fs.namespace.Unlink(r, cred(h), cfs.Ino(h.NodeId), name)))
 }
 
 // Rmdir removes an empty directory.
@@ -154,13 +153,13 @@ func (fs *fileSystem) Rmdir(cancel <-chan struct{}, h *gofuse.InHeader, name str
 	if err := fs.rechecker.checkPath(r, changeEntries, 0); err != nil {
 		return r.end(err)
 	}
-	return r.end(fs.removed(h, name, fs.namespace.Rmdir(r, cred(h), cfs.Ino(h.NodeId), name)))
+	return r.end(fs.removed(r, h, name, fs.namespace.Rmdir(r, cred(h), cfs.Ino(h.NodeId), name)))
 }
 
 // removed records that the kernel drops a cached entry, if err is nil. It returns err.
-func (fs *fileSystem) removed(h *gofuse.InHeader, name string, err error) error {
+func (fs *fileSystem) removed(r *request, h *gofuse.InHeader, name string, err error) error {
 	if err == nil {
-		fs.caches.entries.removed(entryKey{cfs.Ino(h.NodeId), name})
+		fs.caches.entries.removed(r, entryKey{cfs.Ino(h.NodeId), name})
 	}
 	return err
 }
@@ -234,7 +233,7 @@ func (fs *fileSystem) lookupByNode(r *request, node uint64, name string, out *go
 	if err == nil {
 		out.NodeId = uint64(a.Ino) // no name is behind it, and nothing to keep
 		fs.snapshot.count(a.Ino, 1)
-		fs.fillAttr(&out.Attr, &a)
+		fs.fillAttr(r, &out.Attr, &a)
 	}
 	return r.end(gone(err))
 }

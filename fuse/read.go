@@ -5,6 +5,7 @@ import (
 
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
+	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 )
 
 // Read serves a READ. buf becomes the reply.
@@ -39,8 +40,8 @@ func (fs *fileSystem) readHandle(r *request, in *gofuse.ReadIn, buf []byte) (int
 		return 0, err
 	}
 	if h.usesPages(in.Flags) {
-		fs.caches.pages.begin(h.ino)
-		defer fs.caches.pages.end(h.ino)
+		fs.caches.record(h.ino, (*kernelcache.Record).BeginIO)
+		defer fs.caches.record(h.ino, (*kernelcache.Record).EndIO)
 	}
 	if err := h.pass.Push(r, in.Offset, uint64(len(buf))); err != nil {
 		return 0, err
@@ -61,17 +62,19 @@ func (fs *fileSystem) beforeRead(h *openFile, in *gofuse.ReadIn) {
 	if isDirect(in) {
 		fs.evictBypassedPages(h, in.Offset, int(in.Size))
 	} else {
-		fs.caches.filling.swap(h.ino, fs.caches.now())
-		h.view.filled()
+		pages := kernelcache.Range{Off: in.Offset, End: in.Offset + uint64(in.Size)}
+		fs.caches.record(h.ino, func(n *kernelcache.Record) { n.Read(pages) })
 	}
 }
 
 // afterRead records the pages that a READ of n bytes has filled.
 func (fs *fileSystem) afterRead(h *openFile, in *gofuse.ReadIn, n int) {
-	if !isDirect(in) {
-		if fs.caches.pagesFilled(h.ino); n < int(in.Size) {
-			h.view.readShort(in.Offset + uint64(n))
-		}
+	if isDirect(in) {
+		return
+	}
+	fs.caches.pagesFilled(h.ino)
+	if n < int(in.Size) {
+		fs.caches.record(h.ino, func(record *kernelcache.Record) { record.ReadShort(in.Offset + uint64(n)) })
 	}
 }
 
@@ -100,7 +103,7 @@ func (fs *fileSystem) BeginRead(in gofuse.ReadIn, buf []byte) kernel.Read {
 	p.r.directIO = isDirect(&p.in)
 	if h := p.handle; h != nil {
 		if h.usesPages(in.Flags) {
-			fs.caches.pages.begin(h.ino)
+			fs.caches.record(h.ino, (*kernelcache.Record).BeginIO)
 		}
 		fs.beforeRead(h, &p.in)
 	}
@@ -143,7 +146,7 @@ func (p *pendingRead) Finish(interrupt <-chan struct{}) (int, gofuse.Status) {
 			fs.afterRead(h, &p.in, n)
 		}
 		if h.usesPages(p.in.Flags) {
-			fs.caches.pages.end(h.ino)
+			fs.caches.record(h.ino, (*kernelcache.Record).EndIO)
 		}
 	}
 	return n, r.endRead(p.in.Uid, n, err)

@@ -16,6 +16,7 @@ import (
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/internal/handover"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
+	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 	"github.com/claudefs/claudefs/internal/mountkeep"
 )
 
@@ -104,7 +105,7 @@ func Recover(ctx context.Context, cfg Config, dev string, fd int) (*Server, erro
 		return nil, err
 	}
 	// The old session's leases cover the kernel's caches until they expire.
-	cachesExpire := time.Now().Add(maxKernelTTL)
+	cachesExpire := time.Now().Add(kernelcache.MaxAttrTTL)
 	r, err := logged.Recover(ctx, handover.Successor{Client: cfg.Client, Cache: cfg.Cache, EndSession: func() {
 		time.Sleep(time.Until(cachesExpire))
 		if err := cfg.Client.EndSession(ctx, logged.Session); err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/ratelimit"
@@ -64,6 +65,10 @@ type request struct {
 	nodeExists bool
 	// unclaimed is set for a create without O_EXCL.
 	unclaimed bool
+	// createdFile is set if the reply opens a new file.
+	createdFile bool
+	// tracked is nil unless a record of the kernel's caches may wait for the reply.
+	tracked *kernelcache.Reply
 	// interrupt is closed by go-fuse when the kernel sends INTERRUPT. It is nil if the kernel acts
 	// on its own behalf, and no signal to the thread may end the request.
 	interrupt <-chan struct{}
@@ -93,6 +98,9 @@ func (fs *fileSystem) begin(o op, interrupt <-chan struct{}, h *gofuse.InHeader)
 	r.thread, h.NodeId = h.Pid, uint64(r.node)
 	if fs.foreignProc {
 		r.pid = 0
+	}
+	if o.followsLastReply() {
+		fs.caches.threads.Request(r.thread, fs.caches.since(r.start))
 	}
 	if o != opRelease && o != opReleaseDir { // The kernel sends these without a user.
 		fs.users.Op(h.Uid)
@@ -133,6 +141,9 @@ func (r *request) end(err error) gofuse.Status {
 		errno = r.fs.retries.stale(r.pid, removed)
 	}
 	took := time.Since(r.start)
+	if r.tracked != nil {
+		r.tracked.Send(r.fs.caches.since(r.start) + took)
+	}
 	r.fs.metrics.record(r.op, took, errno)
 	r.trace.End(took, cfs.KindOf(err).Name())
 	if errno == syscall.EIO {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 )
 
 // maxHandedOver bounds the closed files whose pages outlast a takeover. The mount is paused while
@@ -28,8 +29,7 @@ func (k *caches) revalidateOpen(retain client.RetainFunc) {
 	k.dropOpen(func(h *openFile) bool { return !isKnown(h) })
 	current := retain(slices.Collect(maps.Values(known)))
 	record := func(now client.Retained) {
-		v := k.fs.sizer.views.get(now.Ino)
-		v.update(func() { v.content = contentVersion{fileVersion{gen: now.Version}, now.Size} })
+		k.record(now.Ino, func(n *kernelcache.Record) { n.Retain(contentOf(now.Version, now.Size)) })
 	}
 	k.eachOpen(func(h *openFile) bool { return isKnown(h) && !current[h.ino].Unchanged }, func(ino cfs.Ino) error {
 		err := k.dropInode(ino)
@@ -51,33 +51,37 @@ func (k *caches) revalidateOpen(retain client.RetainFunc) {
 func (k *caches) openContent() map[cfs.Ino]client.CachedContent {
 	known := map[cfs.Ino]client.CachedContent{}
 	for _, h := range k.fs.files.all {
-		// Both are lower bounds. The first follows other mounts' changes, the second this one's.
-		v, advanced := k.fs.sizer.views.get(h.ino), k.fs.pageCache.versionOf(h.ino)
-		v.update(func() {
-			if v.content.gen != 0 && !v.backed {
-				known[h.ino] = client.CachedContent{Ino: h.ino, Version: max(v.content.gen, advanced), Size: v.content.size}
+		k.record(h.ino, func(n *kernelcache.Record) {
+			if c, ok := n.OpenContent(); ok {
+				known[h.ino] = client.CachedContent{Ino: h.ino, Version: c.Gen, Size: c.Size}
 			}
 		})
 	}
 	return known
 }
 
+func contentOf(gen, size uint64) kernelcache.Content {
+	return kernelcache.Content{Version: kernelcache.Version{Gen: gen}, Size: size}
+}
+
 // CachedContent implements client.RetainingObserver.
-func (k *caches) CachedContent() []client.CachedContent {
-	files := slices.AppendSeq(k.fs.pageCache.closedFiles(maxHandedOver), maps.Values(k.openContent()))
-	// The successor would not know that these pages are about to be dropped.
-	return slices.DeleteFunc(files, func(f client.CachedContent) bool { return k.arePassed(f.Ino) })
+func (k *caches) CachedContent() (files []client.CachedContent) {
+	for ino, gen := range k.table.ClosedFiles(maxHandedOver) {
+		files = append(files, client.CachedContent{Ino: ino, Version: gen})
+	}
+	for ino, f := range k.openContent() {
+		// The successor would not know that these pages are about to be dropped.
+		if !k.holds(ino, (*kernelcache.Record).Bypassed) {
+			files = append(files, f)
+		}
+	}
+	return files
 }
 
 // inherit records the versions of the pages that a previous daemon has left. The handles must have
 // been restored.
 func (k *caches) inherit(files []client.CachedContent) {
 	for _, f := range files {
-		version := fileVersion{gen: f.Version}
-		k.fs.pageCache.validate(f.Ino, version, false)
-		k.fs.pageCache.confirm(f.Ino, version)
-		k.fs.pageCache.deferRecall(f.Ino) // The lease of a closed file may have ended.
-		v := k.fs.sizer.views.get(f.Ino)
-		v.update(func() { v.content = contentVersion{version, f.Size} })
+		k.record(f.Ino, func(n *kernelcache.Record) { n.Inherit(contentOf(f.Version, f.Size)) })
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 )
 
 const (
@@ -144,7 +145,7 @@ func (fs *fileSystem) holdInode(i cfs.Ino, f file) {
 			old.end.Reset(0)
 		}
 	} else if len(t.held) >= maxHeld {
-		lifetime = replyDelay
+		lifetime = kernelcache.MaxReplyDelay
 	}
 	if t.held == nil {
 		t.held = map[cfs.Ino]*heldInode{}

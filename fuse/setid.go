@@ -2,7 +2,6 @@ package fuse
 
 import (
 	"slices"
-	"sync/atomic"
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -77,20 +76,6 @@ func (r *request) hasFsetid(uid uint32) bool {
 	return has || !known && uid == 0 && !r.fs.idmap
 }
 
-// privVersions counts the events after which a file may have a set-ID bit or a capability: recalls,
-// and changes through this mount. Inodes share counters, and a collision costs one more check.
-type privVersions [1024]atomic.Uint64
-
-func (v *privVersions) of(ino cfs.Ino) *atomic.Uint64 { return &v[uint64(ino)%uint64(len(v))] }
-
-func (v *privVersions) invalidate(ino cfs.Ino) { v.of(ino).Add(1) }
-
-func (v *privVersions) invalidateAll() {
-	for i := range v {
-		v[i].Add(1)
-	}
-}
-
 // noPrivs records that writes through a handle have no privileges to clear. Like the kernel's copy
 // of the attributes, it is valid until the lease's TTL ends or the inode is invalidated.
 type noPrivs struct {
@@ -105,7 +90,9 @@ func (h *openFile) clearPrivs(r *request, fs *fileSystem, in *gofuse.WriteIn) er
 	if !setID && !capability {
 		return nil
 	}
-	version := fs.caches.privs.of(h.ino).Load() // before the lease, so that no recall is missed
+	n := fs.caches.lock(h.ino)
+	version := n.Privileges() // before the lease, so that no recall is missed
+	n.Unlock()
 	if p := h.noPrivs.Load(); p != nil && p.version == version && r.start.Before(p.expires) {
 		return nil
 	}

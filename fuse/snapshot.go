@@ -11,6 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 )
 
 const (
@@ -28,25 +29,15 @@ const (
 
 // snapshotCaches lets the kernel cache a mounted snapshot for as long as the client has its lease.
 //
-// It knows which inodes the kernel has, and invalidates their attributes when the lease expires.
+// It invalidates the attributes of the inodes that the kernel has when the lease expires.
 // The kernel checks those before it resolves a name, opens a file or reads one, so entries and
 // pages can stay. If the snapshot is deleted or access is revoked, the pages go too, for the sake
 // of mappings.
 type snapshotCaches struct {
-	fs     *fileSystem
-	lease  *client.SnapshotLease
-	inodes inoShards[kernelInode]
+	fs    *fileSystem
+	lease *client.SnapshotLease
 	// readers is nil if the kernel sends OPEN requests.
 	readers *readers
-}
-
-// kernelInode is an inode that the kernel may have.
-type kernelInode struct {
-	lookups  int64 // as counted by FORGET
-	dir      bool
-	attrs    bool // it may have valid attributes
-	pages    bool
-	lifelong bool // an earlier daemon may have counted lookups too
 }
 
 // cachesSnapshot reports whether a new mount of a leased snapshot would get snapshotTTL.
@@ -71,31 +62,16 @@ func newSnapshotCaches(fs *fileSystem, lease *client.SnapshotLease, skipOpens bo
 // skipsOpens reports whether READ requests come without a handle. s may be nil.
 func (s *snapshotCaches) skipsOpens() bool { return s != nil && s.readers != nil }
 
-// update changes the record of an inode, and drops it if the kernel does not have the inode.
-func (s *snapshotCaches) update(i cfs.Ino, change func(*kernelInode)) {
-	shard := s.inodes.lock(i)
-	defer shard.Unlock()
-	k := shard.value[i]
-	if change(&k); k.lookups > 0 || k.lifelong {
-		shard.value[i] = k
-	} else {
-		delete(shard.value, i)
-	}
-}
-
 // count records that the kernel gets an entry for an inode (1), or forgets some. s may be nil.
 func (s *snapshotCaches) count(i cfs.Ino, lookups int64) {
 	if s != nil {
-		s.update(i, func(k *kernelInode) { k.lookups += lookups })
+		s.fs.caches.record(i, func(n *kernelcache.Record) { n.CountLookups(lookups) })
 	}
 }
 
 // attrTTL returns how long the kernel may cache attributes.
 func (s *snapshotCaches) attrTTL(a *cfs.Attr) time.Duration {
-	// Record them before the check of the lease, so that its end finds them.
-	s.update(a.Ino, func(k *kernelInode) {
-		k.dir, k.attrs, k.pages, k.lifelong = a.IsDir(), true, a.IsRegular(), k.lifelong || k.lookups == 0
-	})
+	s.fs.caches.record(a.Ino, func(n *kernelcache.Record) { n.GrantSnapshot(a) })
 	if s.lease.State() != client.SnapshotValid {
 		return 0
 	}
@@ -136,34 +112,25 @@ func (s *snapshotCaches) sweep(state client.SnapshotState) {
 	if state == client.SnapshotValid {
 		return
 	}
-	s.invalidate(-1, func(k kernelInode) bool { return k.attrs && k.dir })
-	s.invalidate(-1, func(k kernelInode) bool { return k.attrs })
+	s.invalidate(-1, func(k kernelcache.SnapshotState) bool { return k.Attrs && k.Dir })
+	s.invalidate(-1, func(k kernelcache.SnapshotState) bool { return k.Attrs })
 	if state == client.SnapshotRefused {
-		s.invalidate(0, func(k kernelInode) bool { return k.pages })
+		s.invalidate(0, func(k kernelcache.SnapshotState) bool { return k.Pages })
 	}
 }
 
 // invalidate drops the attributes of the selected inodes, and their pages unless off is negative.
-func (s *snapshotCaches) invalidate(off int64, selected func(kernelInode) bool) {
-	for at := range s.inodes {
-		var inodes []cfs.Ino
-		shard := s.inodes.lock(cfs.Ino(at))
-		for i, k := range shard.value {
-			if selected(k) {
-				inodes = append(inodes, i)
-			}
+func (s *snapshotCaches) invalidate(off int64, selected func(kernelcache.SnapshotState) bool) {
+	k := s.fs.caches
+	for i := range k.table.InSnapshot(selected) {
+		if s.lease.State() == client.SnapshotValid {
+			return
 		}
-		shard.Unlock()
-		for _, i := range inodes {
-			if s.lease.State() == client.SnapshotValid {
-				return
-			}
-			// A reply after this marks the inode again, and the kernel discards one that is in flight.
-			s.update(i, func(k *kernelInode) { k.attrs, k.pages = false, k.pages && off < 0 })
-			err := s.fs.kernel.InvalidateInode(i, off, 0)
-			if s.fs.caches.tell(tellInode, err); err != nil { // Its first reply may be in flight.
-				s.update(i, func(k *kernelInode) { k.attrs, k.pages = true, !k.dir })
-			}
+		k.record(i, func(n *kernelcache.Record) { n.BeginSnapshotSweep(off >= 0) })
+		err := s.fs.kernel.InvalidateInode(i, off, 0)
+		k.tell(tellInode, err)
+		if err != nil {
+			k.record(i, (*kernelcache.Record).FailSnapshotSweep)
 		}
 	}
 }
@@ -197,6 +164,6 @@ func (s *snapshotCaches) adopt(i cfs.Ino, isDir bool) bool {
 	if errors.Is(s.fs.kernel.InvalidateInode(i, -1, 0), unix.ENOENT) {
 		return false
 	}
-	s.update(i, func(k *kernelInode) { k.dir, k.pages, k.lifelong = isDir, !isDir, true })
+	s.fs.caches.record(i, func(n *kernelcache.Record) { n.AdoptSnapshot(isDir) })
 	return true
 }

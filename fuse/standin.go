@@ -52,8 +52,7 @@ func (r *request) forgetOriginal(dir cfs.Ino) {
 	case opMknod, opMkdir, opSymlink, opLink, opCreate, opUnlink, opRmdir, opRename,
 		opSetAttr, opSetXattr, opRemoveXattr:
 		k := r.fs.caches
-		k.awaitProtected(dir)
-		k.tell(tellInode, r.fs.kernel.InvalidateInode(dir, -1, 0))
-		k.entries.expire(map[cfs.Ino]map[string]entryGrant{dir: k.entries.grantsOf(dir)})
+		k.invalidateAttrs(dir)
+		k.entries.expire(k.entries.inDir(dir))
 	}
 }

@@ -184,7 +184,7 @@ func TestHotFunctionsDoNotAllocate(t *testing.T) {
 	check(t, err)
 	a := cfs.Attr{Ino: 5, Mode: cfs.ModeRegular, MtimeNS: -5}
 	var entry gofuse.EntryOut
-	r := &request{op: opLookup}
+	r := &request{fs: fs, op: opLookup}
 	fs.bare.swap(5, 1)
 	for name, f := range map[string]func(){
 		"fillEntry":      func() { fs.fillEntry(r, &entry, entryKey{1, "name"}, &a) },

@@ -21,6 +21,12 @@ type Threads interface {
 	Unprivileged(tid, uid uint32) (groups []uint32, ok bool)
 }
 
+// Exits says which threads have ended. A Kernel may implement it.
+type Exits interface {
+	// Gone reports whether the thread is known to have exited.
+	Gone(tid uint32) bool
+}
+
 // Jobs says which threads belong together. A Kernel may implement it.
 type Jobs interface {
 	// ControlGroup returns loss.Writer.Group for the thread.

@@ -31,6 +31,7 @@ var importTable = []row{
 	{"vfs", []string{"internal/top", "client", "perm", "internal/notify", "cfs"}, "a front end's checks, over the client alone"},
 	{"fuse/filecache", []string{"internal/cachectl", "internal/durable", "internal/notify", "cfs"}, "whole files in a local directory, whoever brings and reads them"},
 	{"fuse/internal/kernel", []string{"iopath", "internal/fusehost", "cfs"}, "the transports know the FUSE protocol and iopath's rings, and no client"},
+	{"fuse/internal/kernelcache", []string{"cfs"}, "the record of the kernel's caches has no I/O, and knows no handler"},
 	{"fuse/internal/pageflush", nil, "it knows only the kernel"},
 	{"fuse/internal/handover", []string{"internal/loss", "fuse/internal/kernel", "fuse/filecache", "client", "cfs"}, "what passes from one daemon to the next knows no handler"},
 	{"fuse/internal/passthrough", []string{"fuse/internal/kernel", "fuse/internal/handover", "fuse/filecache", "client", "perm", "internal/cachectl", "internal/notify", "cfs"}, "pins and fills reach the client through interfaces, and know no handler"},

@@ -20,7 +20,7 @@ func TestKernelCachesAreCoherent(t *testing.T) {
 	for name, old := range map[string]bool{"current": false, "Linux 6.1": true} {
 		t.Run(name, func(t *testing.T) {
 			p := threeServers()
-			p.OldKernel, p.ReplyDelay = old, 4*time.Millisecond
+			p.OldKernel, p.RequestDelay, p.ReplyDelay = old, longestDelay, longestDelay
 			simulate(t, p, func(r *run) {
 				for _, kind := range names(counterKinds) {
 					c := r.sites[0].newCounter(cfs.RootIno, kind)
@@ -34,9 +34,9 @@ func TestKernelCachesAreCoherent(t *testing.T) {
 }
 
 // The kernel stores the attributes in these replies even after an invalidation.
-func TestRecallWaitsForForcedAttributes(t *testing.T) {
+func TestForcedAttributesAreNotCached(t *testing.T) {
 	p := threeServers()
-	p.ReplyDelay, p.DiskLatency = 4*time.Millisecond, 20*time.Microsecond
+	p.ReplyDelay, p.DiskLatency = longestDelay, 20*time.Microsecond
 	simulate(t, p, func(r *run) {
 		s, ctx := r.sites[0], within(settleTimeout)
 		a, b := s.steady[0], s.steady[1]

@@ -89,7 +89,6 @@ func (s *site) mountOn(start connector, cfg client.Config) *mount {
 	if !s.ExposeKnownFaults {
 		kernel.OnMissedTruncation = func() { s.allow(missedTruncation) }
 		kernel.OnWrongRefusal = func() { s.allow(wrongRefusal) }
-		kernel.Assume = s.daemonAssumptions()
 	}
 	m.kernel = simkernel.New(kernel)
 	options := fuse.Options{Strict: s.Strict, CommitOnClose: s.CommitOnClose}

@@ -57,7 +57,7 @@ type plan struct {
 	CommitOnClose     bool `json:",omitempty"`
 	// See simkernel.Config.
 	RequestTime, RequestDelay, ReplyDelay time.Duration
-	// ExposeKnownFaults disables the allowances that hide faults, or limits of the kernel.
+	// ExposeKnownFaults disables the allowances that hide limits of the kernel.
 	ExposeKnownFaults bool `json:",omitempty"`
 
 	Workloads, Commands, Faults []string // keys of the tables of the same names

@@ -25,7 +25,7 @@ func forEachKernel(t *testing.T, scenario func(context.Context, *site)) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := threeServers()
-			p.ReplyDelay, p.ExposeKnownFaults = 4*time.Millisecond, true
+			p.RequestDelay, p.ReplyDelay, p.ExposeKnownFaults = longestDelay, longestDelay, true
 			change(&p)
 			simulate(t, p, func(r *run) {
 				r.sites[0].put("log", nil)
@@ -180,6 +180,7 @@ func TestLockHolderKnowsEndOfFile(t *testing.T) {
 // drops the pages of a mount without leases.
 func TestSizeUpdateKeepsReplyThatKernelNeeds(t *testing.T) {
 	forEachKernel(t, func(ctx context.Context, s *site) {
+		s.RequestDelay = 0 // The daemon cannot know of a request that is still queued.
 		m, other := s.newMountWithoutLeases(), s.steady[0]
 		f, writer := s.openLog(m, os.O_RDONLY), s.openLog(other, os.O_WRONLY|os.O_APPEND)
 		a, err := f.Attr(ctx)

@@ -33,7 +33,7 @@ func (k *Kernel) SetAttr(ctx context.Context, cred cfs.Cred, id cfs.Ino, mask cf
 		n.truncating = n.resizing
 		defer func() { n.resizing, n.truncating = false, false }()
 		var out gofuse.AttrOut
-		err := t.racingRequest("SETATTR", id, forcing(n), func(h gofuse.InHeader) gofuse.Status {
+		err := t.request("SETATTR", id, func(h gofuse.InHeader) gofuse.Status {
 			return t.fs.SetAttr(t.killed, setAttrIn(h, mask, &to), &out)
 		})
 		if err != nil {

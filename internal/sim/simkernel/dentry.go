@@ -15,7 +15,6 @@ type dentry struct {
 	name    string
 	inode   *inode // nil if the name is absent
 	expires time.Time
-	late    time.Duration // the delay of the reply that set expires
 }
 
 func (d *dentry) unhash() {
@@ -44,15 +43,14 @@ func (t *thread) storeEntry(dir *inode, name string, out *gofuse.EntryOut, sent 
 		n.alias = d
 	}
 	d.moveTo(dir, name)
-	d.expires, d.late = deadline(out.EntryTimeout()), t.late
+	d.expires = deadline(out.EntryTimeout())
 	return d
 }
 
 // sendLookup returns the reply, which has node 0 for an absent name, and the request's version.
 func (t *thread) sendLookup(dir cfs.Ino, name string) (out *gofuse.EntryOut, sent uint64, err error) {
 	out, sent = new(gofuse.EntryOut), t.version
-	r := race{entry: name, forcesAttrs: func(id cfs.Ino) bool { return t.inodes[id] == nil && id == cfs.Ino(out.NodeId) }}
-	err = t.racingRequest("LOOKUP", dir, r, func(h gofuse.InHeader) gofuse.Status { return t.fs.Lookup(t.killed, &h, name, out) })
+	err = t.request("LOOKUP", dir, func(h gofuse.InHeader) gofuse.Status { return t.fs.Lookup(t.killed, &h, name, out) })
 	if err == syscall.ENOENT {
 		return new(gofuse.EntryOut), sent, nil
 	}
@@ -62,7 +60,7 @@ func (t *thread) sendLookup(dir cfs.Ino, name string) (out *gofuse.EntryOut, sen
 // revalidate returns the cached entry if it is still valid, or nil. force ignores its timeout.
 func (t *thread) revalidate(dir *inode, name string, force bool) (*dentry, error) {
 	d := dir.entries[name]
-	if d == nil || !force && !t.retrying && t.trusts(d) {
+	if d == nil || !force && !t.retrying && time.Now().Before(d.expires) {
 		return d, nil
 	}
 	if d.inode != nil {
@@ -73,7 +71,7 @@ func (t *thread) revalidate(dir *inode, name string, force bool) (*dentry, error
 		if err == nil && cfs.Ino(out.NodeId) == d.inode.id {
 			d.inode.acl = nil
 			t.update(d.inode, &out.Attr, out.AttrTimeout(), sent)
-			d.expires, d.late = deadline(out.EntryTimeout()), t.late
+			d.expires = deadline(out.EntryTimeout())
 			return d, nil
 		}
 	}

@@ -2,7 +2,6 @@ package simkernel
 
 import (
 	"context"
-	"slices"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
@@ -64,8 +63,7 @@ func (t *thread) getdents(dir *inode, fh, off uint64) ([]gofuse.DirEntry, error)
 		handler = t.fs.ReadDirPlus
 	}
 	list, sent := gofuse.NewDirEntryList(make([]byte, pageBytes), off), t.version
-	r := race{forcesAttrs: func(id cfs.Ino) bool { return plus && t.inodes[id] == nil && lists(list, id) }}
-	err := t.racingRequest("READDIR", dir.id, r, func(h gofuse.InHeader) gofuse.Status {
+	err := t.request("READDIR", dir.id, func(h gofuse.InHeader) gofuse.Status {
 		return handler(t.killed, &gofuse.ReadIn{InHeader: h, Fh: fh, Offset: off, Size: pageBytes}, list)
 	})
 	if dir.invalid |= attrTimes; err != nil {
@@ -82,10 +80,4 @@ func (t *thread) getdents(dir *inode, fh, off uint64) ([]gofuse.DirEntry, error)
 		}
 	}
 	return entries, err
-}
-
-// lists reports whether a reply to READDIRPLUS has the attributes of an inode.
-func lists(list *gofuse.DirEntryList, id cfs.Ino) bool {
-	_, replies, _ := gofuse.ParseDirLookupEntries(list.Bytes()) // getdents returns the error.
-	return slices.ContainsFunc(replies, func(out gofuse.EntryOut) bool { return cfs.Ino(out.NodeId) == id })
 }

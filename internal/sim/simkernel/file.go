@@ -89,11 +89,7 @@ func (t *thread) open(n *inode, flags uint32) (*File, error) {
 		return nil, err
 	}
 	var out gofuse.OpenOut
-	var r race
-	if flags&syscall.O_TRUNC != 0 {
-		r = forcing(n)
-	}
-	err := t.racingRequest("OPEN", n.id, r, func(h gofuse.InHeader) gofuse.Status {
+	err := t.request("OPEN", n.id, func(h gofuse.InHeader) gofuse.Status {
 		return t.fs.Open(t.killed, &gofuse.OpenIn{InHeader: h, Flags: flags&^syscall.O_CREAT | largeFile}, &out)
 	})
 	if err != nil {

@@ -26,8 +26,6 @@ type Config struct {
 	// ReplyDelay is the longest time from a handler's return until its reply takes effect. One reply
 	// in four is delayed.
 	ReplyDelay time.Duration
-	// Assume shortens that delay in some races.
-	Assume Assumptions
 	// Old selects the protocol of Linux 6.1, which lacks FUSE_EXPIRE_ONLY and
 	// FUSE_DIRECT_IO_ALLOW_MMAP.
 	Old bool
@@ -47,16 +45,15 @@ type Kernel struct {
 	abort      func()
 	background sync.WaitGroup
 	renaming   rwLock          // held by a rename between directories
-	unlocked   notify.Notifier // fires when a page is unlocked, a lookup ends or a reply arrives
+	unlocked   notify.Notifier // fires when a page is unlocked or a lookup ends
 
-	mu          sync.Mutex
-	rng         *rand.Rand
-	inodes      map[cfs.Ino]*inode
-	version     uint64 // orders replies and changes of cached attributes
-	threads     map[uint32]*thread
-	lateReplies []*lateReply
-	lastTID     uint32
-	unmounted   bool
+	mu        sync.Mutex
+	rng       *rand.Rand
+	inodes    map[cfs.Ino]*inode
+	version   uint64 // orders replies and changes of cached attributes
+	threads   map[uint32]*thread
+	lastTID   uint32
+	unmounted bool
 }
 
 var _ fusehost.Kernel = (*Kernel)(nil)
@@ -91,6 +88,14 @@ func (k *Kernel) Process(tid uint32) uint32 {
 		return 0
 	}
 	return tid
+}
+
+// Gone implements fusehost.Exits. Every other thread outlives its system call, as that of a
+// program that goes on computing.
+func (k *Kernel) Gone(tid uint32) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return tid%2 == 0 && k.threads[tid] == nil
 }
 
 // Dying implements fusehost.Threads.

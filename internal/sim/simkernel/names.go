@@ -45,8 +45,7 @@ func (t *thread) createLocked(d *dentry, create creator) (*inode, error) {
 		return nil, err
 	}
 	var out gofuse.EntryOut
-	r := race{forcesAttrs: func(id cfs.Ino) bool { return id == cfs.Ino(out.NodeId) }}
-	if err := t.racingRequest("CREATE", d.dir.id, r, func(h gofuse.InHeader) gofuse.Status { return create(h, &out) }); err != nil {
+	if err := t.request("CREATE", d.dir.id, func(h gofuse.InHeader) gofuse.Status { return create(h, &out) }); err != nil {
 		if err == syscall.EEXIST {
 			d.unhash()
 		}

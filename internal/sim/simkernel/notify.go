@@ -23,9 +23,6 @@ func (k *Kernel) Notify(code int32, body []byte) error {
 	u64, u32 := binary.LittleEndian.Uint64, binary.LittleEndian.Uint32
 	return k.run(context.Background(), cfs.Cred{}, func(t *thread) error {
 		id := cfs.Ino(u64(body))
-		if code != notifyInvalEntry {
-			t.hurryAttrs(id)
-		}
 		switch n := k.inodes[id]; {
 		case n == nil:
 			return syscall.ENOENT
@@ -60,7 +57,6 @@ func (t *thread) invalidateInode(n *inode, off, length int64) {
 
 func (t *thread) invalidateEntry(dir *inode, name string, flags uint32) error {
 	defer t.lock(dir)()
-	t.hurryEntry(dir.id, name)
 	t.trace("INVAL_ENTRY", dir.id, "name", name)
 	d := dir.entries[name]
 	if d == nil {

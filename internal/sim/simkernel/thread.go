@@ -24,7 +24,6 @@ type thread struct {
 	cred   cfs.Cred
 	// retrying is set after ESTALE. Cached entries are then revalidated.
 	retrying bool
-	late     time.Duration // the delay of the last reply
 }
 
 // run calls body on a new thread.
@@ -93,21 +92,12 @@ func (t *thread) async(body func(*thread)) {
 // request calls a handler for an inode, and returns when the thread has the reply. The handler runs
 // without Kernel.mu.
 func (t *thread) request(op string, id cfs.Ino, handler func(gofuse.InHeader) gofuse.Status) error {
-	return t.racingRequest(op, id, race{}, handler)
-}
-
-// racingRequest is like request, for one that the daemon's Assumptions apply to.
-func (t *thread) racingRequest(op string, id cfs.Ino, r race, handler func(gofuse.InHeader) gofuse.Status) error {
 	if t.unmounted {
 		return syscall.ENOTCONN
 	}
 	h := gofuse.InHeader{NodeId: uint64(id)}
 	h.Uid, h.Gid, h.Pid = t.cred.UID, t.cred.GID, t.tid
-	if delay := t.pickDelay(t.cfg.RequestDelay); delay > 0 {
-		t.mu.Unlock()
-		time.Sleep(delay)
-		t.mu.Lock()
-	}
+	t.sleep(t.pickDelay(t.cfg.RequestDelay))
 	if t.unmounted { // An aborted connection delivers no more requests.
 		return syscall.ENOTCONN
 	}
@@ -118,7 +108,7 @@ func (t *thread) racingRequest(op string, id cfs.Ino, r race, handler func(gofus
 	status := handler(h)
 	t.trace(op+" reply", id, "status", status, "delay", delay)
 	t.mu.Lock()
-	t.late = t.awaitReply(id, r, delay)
+	t.sleep(delay)
 	switch {
 	case t.unmounted:
 		return syscall.ENOTCONN
@@ -134,7 +124,7 @@ func (t *thread) trace(event string, id cfs.Ino, args ...any) {
 	}
 }
 
-// waitWhile waits for a page, a lookup or a reply. It returns false if cancel is closed first.
+// waitWhile waits for a page or a lookup. It returns false if cancel is closed first.
 func (t *thread) waitWhile(cancel <-chan struct{}, busy func() bool) bool {
 	for ok := true; busy(); {
 		if !ok {
