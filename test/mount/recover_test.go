@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/mountctl"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/testkit/seccomptest"
 	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
@@ -141,6 +142,19 @@ func TestMountOutlivesItsDaemon(t *testing.T) {
 	other, data := writeRecoveryFiles(t, c)
 
 	t.Run("crash", func(t *testing.T) { recoverFromCrashes(t, c, harness.Binary(t), other, data, true) })
+
+	t.Run("/dev/fuse as the fallback", func(t *testing.T) {
+		m := &recoverable{T: t, binary: harness.Binary(t), point: harness.TempDir(t)}
+		m.args = []string{"mount", m.point, "--foreground", "--tls=off", "--server", c.Addrs()[0]}
+		t.Cleanup(func() { _ = unix.Unmount(m.point, unix.MNT_FORCE|unix.MNT_DETACH) })
+		var first func()
+		must(t, seccomptest.WithoutIOURing(unix.EPERM, func() { first = m.prepare() }))
+		first()
+		next, f := m.prepare(), m.open("plain", os.O_RDONLY)
+		_ = m.signal(unix.SIGKILL)
+		next()
+		m.wantRead(f, data)
+	})
 
 	t.Run("requests in progress", func(t *testing.T) {
 		m := newRecoverable(t, c)

@@ -25,7 +25,9 @@ const exitTimeout = 3 * time.Second
 // keepDir is mountkeep.Dir for a lock file.
 func keepDir(lock string) string { return lock + ".d" }
 
-func (c *Config) recoverable() bool { return c.Transport == fuse.TransportDev && lockOwner() == 0 }
+// recoverable reports whether the mount should survive a crash. Without a chosen transport, it does
+// so if the kernel or the memory limit leads to /dev/fuse.
+func (c *Config) recoverable() bool { return c.Transport != fuse.TransportURing && lockOwner() == 0 }
 
 // saveSettings completes what a successor needs.
 func (d *Daemon) saveSettings() {
@@ -91,7 +93,7 @@ func (d *Daemon) adopt(ctx context.Context, o *orphan) error {
 		err = compareSettings(saved.Fixed, d.cfg.fixedSettings(d.client))
 	}
 	if err != nil || !d.cfg.recoverable() {
-		return o.discard(d.log, cmp.Or(err, errors.New("a recovery needs --transport dev")))
+		return o.discard(d.log, cmp.Or(err, errors.New("a recovery needs root, and cannot use --transport uring")))
 	}
 	d.point, d.cfg.Options.Root = o.point, cfs.Ino(saved.Root)
 	ctx, cancel := context.WithTimeout(ctx, takeover.ResumeTimeout)
