@@ -71,6 +71,30 @@ func TestFileBackupRestoresSelectedFiles(t *testing.T) {
 	harness.WantText(t, harness.Shell(t, m.Point, "echo $(find new) $(cat new/d/b)"), "new new/d new/d/b old")
 }
 
+// A long list gives the same files as a short one, although restic does not restore all of them.
+func TestFileBackupRestoresLongList(t *testing.T) {
+	needRestic(t)
+	c, repo, list := harness.Start(t, oneServer), t.TempDir(), filepath.Join(t.TempDir(), "list")
+	m, cli := harness.Mount(t, c, "mnt"), backupCLI{t, c, *resticFlag}
+	dir := m.Point + "/p"
+	must(t, os.Mkdir(dir, 0o755))
+	writeBackupTree(t, dir)
+	harness.Shell(t, dir, "chown 7:8 projects/nested; chmod 3775 projects/nested; chmod +t one; ln -s projects/nested alias; echo x >empty/unlisted")
+	cli.ok(nil, "create", "/p", repo)
+	harness.Shell(t, dir, fmt.Sprintf(`rm empty/unlisted; rmdir empty; (find . ! -type d -print0; printf 'alias/1\0'; seq -f absent/%%g 1000 | tr '\n' '\0') >%q`, list))
+
+	// restic gets the settings, two hard links, two symbolic links, the FIFO and the device.
+	counted := cli.on("restore", `for a; do case $a in --include-file=*) [ $(wc -l <"${a#*=}") = 7 ] || exit 1; esac; done`)
+	counted.fails("lacks 1001 included paths", "restore", repo, "latest", "--to", "/copy", "--files-from", list)
+	harness.Shell(t, m.Point, "touch -r copy p")
+	wantSameTree(t, dir, m.Point+"/copy")
+	harness.WantText(t, harness.Shell(t, m.Point, "[ $(du -k copy/sparse | cut -f1) -lt 1024 ] && echo sparse"), "sparse")
+
+	harness.Shell(t, repo, `printf damage | dd of="$(ls -S data/*/* | head -1)" bs=1 seek=4000000 conv=notrunc`)
+	cli.fails(`cannot restore "/p/projects/large"`, "restore", repo, "latest", "--to", "/second", "--files-from", list)
+	harness.WantText(t, harness.Shell(t, m.Point, "echo $(ls second/projects) $(cat second/one)"), "link nested 1")
+}
+
 func TestFileBackupOverwriteHarmsNothing(t *testing.T) {
 	needRestic(t)
 	c, repo, reference := harness.Start(t, oneServer), t.TempDir(), harness.TempDir(t)

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -58,7 +59,15 @@ func (f *fileBackupFlags) resticConfig(cmd *cobra.Command, out cli.Output, locat
 		_ = cli.PrintLines(cmd.ErrOrStderr(), text) // A broken log must not stop a backup.
 	}
 	logged, terminal := time.Now(), cli.Terminal(cmd.ErrOrStderr()) != nil
-	return restic.Config{Program: f.program, Location: location, Warn: warn, Progress: func(text string) {
+	var mu sync.Mutex
+	lockedWarn := func(text string) {
+		mu.Lock()
+		defer mu.Unlock()
+		warn(text)
+	}
+	return restic.Config{Program: f.program, Location: location, Warn: lockedWarn, Progress: func(text string) {
+		mu.Lock()
+		defer mu.Unlock()
 		if terminal {
 			out.Progress.Show("%s", text)
 		} else if time.Since(logged) >= progressLogInterval {

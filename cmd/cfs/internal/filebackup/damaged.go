@@ -32,10 +32,14 @@ func (d *damagedFiles) add(item string) {
 		d.unknown = true
 		return
 	}
+	d.addPath(escaped(rel))
+}
+
+func (d *damagedFiles) addPath(rel escaped) {
 	if d.paths == nil {
 		d.paths = map[escaped]bool{}
 	}
-	d.paths[escaped(rel)] = true
+	d.paths[rel] = true
 }
 
 // contains reports whether an absolute path in a backup of dir is damaged, or lies below one.

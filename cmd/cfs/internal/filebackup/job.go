@@ -29,6 +29,8 @@ const (
 	omittedName  = "omitted.json" // only if the backup has left something out
 	// patternsName is restic's list of patterns. It is not a part of the backup.
 	patternsName = "patterns"
+	// repositoryName is the mount point of the repository.
+	repositoryName = "repository"
 
 	// runtimeDir holds the directories of runs. Unlike /tmp, it is not cleaned by age.
 	runtimeDir = "/run"
@@ -111,7 +113,7 @@ func (r *run) close(ctx context.Context) error {
 
 // removeRunDir is not recursive, because the cluster may still be mounted in the directory.
 func removeRunDir(dir string) error {
-	for _, name := range slices.Concat(restic.HelperNames, []string{settingsName, omittedName, patternsName, filesName, ""}) {
+	for _, name := range slices.Concat(restic.HelperNames, []string{settingsName, omittedName, patternsName, repositoryName, filesName, ""}) {
 		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
@@ -140,9 +142,27 @@ func (r *run) withMount(opt fuse.Options, f func() error) error {
 	return errors.Join(err, server.Unmount(), server.Close())
 }
 
+// withRepository calls f while a repository is mounted. The root has a directory for each backup,
+// named by its ID. A run can do that only once.
+func (r *run) withRepository(ctx context.Context, repo *restic.Repository, noLock bool, f func(context.Context, *os.Root) error) error {
+	point := filepath.Join(r.dir, repositoryName)
+	if err := os.Mkdir(point, 0o700); err != nil {
+		return err
+	}
+	return repo.Mount(ctx, restic.MountOptions{Point: point, Source: mountSource, HelperDir: r.dir, NoLock: noLock}, func(ctx context.Context) error {
+		root, err := os.OpenRoot(point)
+		if err != nil {
+			return err
+		}
+		defer root.Close()
+		return f(ctx, root)
+	})
+}
+
 // removeDeadMounts removes the mounts and directories of killed runs on this machine.
 func removeDeadMounts() error {
 	mounts, err := mountinfo.Read()
+	var dirs []string // A run may have two mounts.
 	for _, m := range mounts {
 		if m.Source != mountSource || !errors.Is(syscall.Statfs(m.Point, new(syscall.Statfs_t)), syscall.ENOTCONN) {
 			continue
@@ -150,8 +170,11 @@ func removeDeadMounts() error {
 		dir := filepath.Dir(m.Point)
 		var st syscall.Stat_t
 		if syscall.Lstat(dir, &st) == nil && st.Uid == 0 && strings.HasPrefix(filepath.Base(dir), runPrefix) {
-			err = errors.Join(err, syscall.Unmount(m.Point, syscall.MNT_DETACH), removeRunDir(dir))
+			dirs, err = append(dirs, dir), errors.Join(err, syscall.Unmount(m.Point, syscall.MNT_DETACH))
 		}
+	}
+	for _, dir := range dirs {
+		err = errors.Join(err, removeRunDir(dir))
 	}
 	return err
 }

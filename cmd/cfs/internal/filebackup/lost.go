@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"syscall"
@@ -22,12 +21,8 @@ import (
 	"github.com/claudefs/claudefs/internal/units"
 )
 
-const (
-	// maxRepairs bounds the files that are restored at once. Each holds up to client.MaxPut bytes.
-	maxRepairs = 16
-	// maxACLBytes is Linux's limit on the value of an extended attribute.
-	maxACLBytes = 64 << 10
-)
+// maxRepairs bounds the files that are restored at once. Each holds up to client.MaxPut bytes.
+const maxRepairs = 16
 
 // LostOptions modify RestoreLost.
 type LostOptions struct {
@@ -65,7 +60,7 @@ type lostRestore struct {
 	repairer *treecopy.Repairer
 	identity string // of the cluster
 
-	mu     sync.Mutex // guards result, and serializes the callbacks of job.Restic
+	mu     sync.Mutex // guards result
 	result Restored
 }
 
@@ -127,13 +122,7 @@ func (r *lostRestore) checkUnpaired(ctx context.Context) error {
 
 // choose returns the backups to search, newest first.
 func (r *lostRestore) choose(ctx context.Context, name string) (backups []Backup, err error) {
-	cfg := r.job.Restic
-	cfg.Warn = func(text string) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.job.Restic.Warn(text)
-	}
-	if r.repo, err = restic.Open(ctx, cfg); err != nil {
+	if r.repo, err = restic.Open(ctx, r.job.Restic); err != nil {
 		return nil, err
 	}
 	list, err := List(ctx, r.repo)
@@ -234,13 +223,7 @@ func (r *lostRestore) restoreAll(ctx context.Context, files []*lostFile) error {
 	}
 	// Neighbours share restic's cached directories and packs.
 	slices.SortFunc(files, func(a, b *lostFile) int { return cmp.Compare(a.copy.Path, b.copy.Path) })
-	point := filepath.Join(r.dir, filesName)
-	return r.repo.Mount(ctx, restic.MountOptions{Point: point, Source: mountSource, HelperDir: r.dir, NoLock: r.opt.NoLock}, func(ctx context.Context) error {
-		root, err := os.OpenRoot(point)
-		if err != nil {
-			return err
-		}
-		defer root.Close()
+	return r.withRepository(ctx, r.repo, r.opt.NoLock, func(ctx context.Context, root *os.Root) error {
 		var group errgroup.Group
 		group.SetLimit(maxRepairs)
 		for i := 0; i < len(files) && ctx.Err() == nil; i++ {
@@ -302,7 +285,7 @@ func (r *lostRestore) checkReaders(ctx context.Context, f *lostFile, src *os.Fil
 	if err != nil {
 		return err
 	}
-	oldACL := make([]byte, maxACLBytes)
+	oldACL := make([]byte, maxXattrBytes)
 	n, err := syscall.Getxattr(fmt.Sprint("/proc/self/fd/", src.Fd()), cfs.XattrACLAccess, oldACL)
 	if err != nil && !errors.Is(err, syscall.ENODATA) {
 		return fmt.Errorf("cannot read the ACL of its copy: %w", err)

@@ -272,18 +272,18 @@ func (r *restoration) setAsideDamaged(ctx context.Context, root cfs.Ino) (map[cf
 // download runs restic on a directory of the cluster. With seeded, it deletes other files there.
 func (r *restoration) download(ctx context.Context, root cfs.Ino, seeded bool) error {
 	to := restic.Destination{Dir: r.dir, Delete: seeded, NoLock: r.opt.NoLock, Failed: r.damaged.add}
-	if r.selection != nil {
-		to.IncludeFile = filepath.Join(r.dir, patternsName)
-		if err := os.WriteFile(to.IncludeFile, r.selection.patterns(), 0o600); err != nil {
-			return err
-		}
-	}
 	session := r.client.Session()
 	var filesErr error // It is returned only if the other files are sound.
 	err := r.withMount(fuse.Options{Root: root}, func() error {
+		if r.selection != nil {
+			to.IncludeFile = filepath.Join(r.dir, patternsName)
+			if err := r.writePatterns(ctx, to.IncludeFile); err != nil {
+				return err
+			}
+		}
 		err := r.repo.Restore(ctx, r.result.Backup.ID, to)
-		if errors.Is(err, restic.ErrFilesFailed) {
-			filesErr, err = err, nil
+		if errors.Is(err, restic.ErrFilesFailed) || err == nil && len(r.damaged.paths) > 0 {
+			filesErr, err = restic.ErrFilesFailed, nil
 		}
 		return err
 	})
@@ -294,6 +294,33 @@ func (r *restoration) download(ctx context.Context, root cfs.Ino, seeded bool) e
 		err = cfs.Errorf("", cfs.IO, "the session expired, so written data may be lost")
 	}
 	return cmp.Or(err, filesErr)
+}
+
+// writePatterns writes restic's list for the selection. If that is long, it first copies what it
+// can into the mounted destination, and leaves that out.
+func (r *restoration) writePatterns(ctx context.Context, file string) error {
+	if len(r.selection.paths) <= maxPatterns {
+		return os.WriteFile(file, includePatterns(slices.Collect(maps.Keys(r.selection.paths))), 0o600)
+	}
+	return r.withRepository(ctx, r.repo, r.opt.NoLock, func(ctx context.Context, repository *os.Root) (err error) {
+		c := &listCopier{progress: r.job.Restic.Progress}
+		if c.from, err = repository.OpenRoot(path.Join(r.result.Backup.ID, filesName)); err != nil {
+			return err
+		}
+		defer c.from.Close()
+		if c.to, err = os.OpenRoot(filepath.Join(r.dir, filesName)); err != nil {
+			return err
+		}
+		defer c.to.Close()
+		if err := c.copyAll(ctx, r.selection); err != nil {
+			return err
+		}
+		for rel, err := range c.failed {
+			r.job.Restic.Warn(fmt.Sprintf("cannot restore %q: %v", dirsettings.Resolve(r.result.Backup.Path, rel), err))
+			r.damaged.addPath(rel)
+		}
+		return os.WriteFile(file, includePatterns(c.rest), 0o600)
+	})
 }
 
 // readSettings reads the file that download has restored.

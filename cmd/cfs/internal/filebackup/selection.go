@@ -58,10 +58,10 @@ func (s *selection) contains(rel escaped) bool {
 	return true
 }
 
-// patterns returns restic's list of what to restore.
-func (s *selection) patterns() (file restic.PatternFile) {
+// includePatterns returns restic's list of what to restore.
+func includePatterns(paths []escaped) (file restic.PatternFile) {
 	file.AddPath("/" + settingsName)
-	for rel := range s.paths {
+	for _, rel := range paths {
 		file.AddPath(dirsettings.Resolve("/"+filesName, rel))
 	}
 	return file

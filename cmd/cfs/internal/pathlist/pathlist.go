@@ -22,7 +22,8 @@ import (
 )
 
 const (
-	// MaxPaths bounds a list. restic compares each name that it visits with every path.
+	// MaxPaths bounds a list. restic compares each name that it visits with every listed path that
+	// is not a regular file with one name.
 	MaxPaths = 100_000
 	// maxBytes bounds the input, and maxPathBytes one path.
 	maxBytes     = 64 << 20

@@ -33,7 +33,7 @@ type MountOptions struct {
 // Mount calls use while the repository is mounted, and readable only by root. The mount has a
 // directory for each snapshot, named by its ID. The context of use ends if restic exits.
 //
-// The program must call RunMountHelper at its start. Config.Warn may be called while use runs.
+// The program must call RunMountHelper at its start.
 func (r *Repository) Mount(ctx context.Context, opt MountOptions, use func(context.Context) error) error {
 	program, err := os.Executable()
 	for _, name := range HelperNames {

@@ -34,7 +34,7 @@ type Config struct {
 	Program  string // a path, or a name in PATH
 	Location string // in the syntax of restic's --repo
 
-	// The callbacks receive lines for people. They are never called concurrently.
+	// The callbacks receive lines for people. They are called concurrently only during Mount.
 	Progress, Warn func(string)
 }
 
