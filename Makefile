@@ -365,7 +365,7 @@ aws-test: deps build smb ## test cfs-dev's AWS provider against moto, cloud-init
 
 .PHONY: sim-check
 sim-check: ## check that the simulator finds planted faults and repeats its seeds; 50 clients share 10 Mbit/s
-	@hack/sim.sh -test.v -test.run '^Test(SearchFindsPlantedFaults|SeedsRepeat)$$' -sim.seeds 50
+	@hack/sim.sh -test.v -test.run '^Test(SearchFindsPlantedFaults|SeedsRepeat|S3Gateway.*)$$' -sim.seeds 50
 	CGO_ENABLED=0 $(TEST) -v -run '^TestManyClientsShareOneLink$$' ./test/sim -sim.megabits 10
 	CGO_ENABLED=0 $(TEST) -v -run '^Test(RebuildScalesWithDrives|SlowReadersDoNotStarveOthers|LargeClientFillsFastLink|ManyWritersFillWholeStripes)$$' ./test/sim -sim.stripes 48 -sim.readers 100
 

@@ -20,6 +20,7 @@ func TestNFSUsageErrors(t *testing.T) {
 		{"nfs.toml", `export = "/a"`, "nfs --lease-time 1ms", "--lease-time: want a duration"},
 		{"all.toml", `export = "/a"`, "nfs", "valid only in [nfs] or"},
 		{"server.toml", `export = ["/a ::1 (ro)"]`, "server", "remove the space"},
+		{"nfs.toml", `export = "/a"`, "nfs --health localhost", "--health: invalid address"},
 		{"server.toml", `nfs-lease-time = "2h"`, "server", "--nfs-lease-time: want a duration"},
 	} {
 		path := filepath.Join(etc, tc.file)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/mount"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs3"
@@ -29,6 +30,7 @@ type Server struct {
 	listener net.Listener
 	exports  *export.Registry
 	observer *observe.Observer
+	contact  *contact.Monitor
 	rpc      *rpc.Server
 	nfs3     *nfs3.Server
 	nlm      *nlm.Server
@@ -84,7 +86,9 @@ func (s *Server) listen(ctx context.Context) (err error) {
 		return cfs.E("start NFS gateway", cfs.Unavailable, err)
 	}
 	s.onStop(func() { _ = s.listener.Close() }) // The RPC server may have closed it.
-	s.rpc = rpc.NewServer(rpc.Config{MemoryBytes: s.cfg.MemoryBytes, Logger: s.cfg.Logger})
+	s.contact = contact.Start(s.cfg.Client, s.cfg.Logger)
+	s.onStop(s.contact.Close)
+	s.rpc = rpc.NewServer(rpc.Config{MemoryBytes: s.cfg.MemoryBytes, Contact: s.contact, Logger: s.cfg.Logger})
 	s.onStop(s.rpc.Close)
 	return nil
 }
@@ -117,6 +121,10 @@ func (s *Server) serve(context.Context) error {
 func (s *Server) SetExports(ctx context.Context, exports []Export) error {
 	return s.exports.Set(ctx, exportConfigs(exports))
 }
+
+// Healthy returns an error while the gateway tells its clients to retry, because it cannot reach
+// the cluster. It sends no request.
+func (s *Server) Healthy() error { return s.contact.Err() }
 
 // Addr returns the address on which the gateway listens.
 func (s *Server) Addr() net.Addr { return s.listener.Addr() }

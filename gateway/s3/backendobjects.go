@@ -19,7 +19,7 @@ func (b *backend) PutObject(ctx context.Context, in s3response.PutObjectInput) (
 	if rc.IsPut() { // A form's signature does not cover the query.
 		addQueryMetadata(rc, in.Metadata)
 	}
-	return call(ctx, in, b.objects.PutObject)
+	return callLong(ctx, in, b.objects.PutObject)
 }
 
 func (b *backend) HeadObject(ctx context.Context, in *awss3.HeadObjectInput) (*awss3.HeadObjectOutput, error) {
@@ -39,7 +39,7 @@ func (b *backend) DeleteObject(ctx context.Context, in *awss3.DeleteObjectInput)
 }
 
 func (b *backend) DeleteObjects(ctx context.Context, in *awss3.DeleteObjectsInput) (s3response.DeleteResult, error) {
-	out, err := call(ctx, in, b.objects.DeleteObjects)
+	out, err := callLong(ctx, in, b.objects.DeleteObjects)
 	var options struct{ Quiet bool } // versitygw does not parse it.
 	if xml.Unmarshal(httpOf(ctx).Request.Body(), &options) == nil && options.Quiet {
 		out.Deleted = nil
@@ -56,14 +56,14 @@ func (b *backend) CreateMultipartUpload(ctx context.Context, in s3response.Creat
 }
 
 func (b *backend) UploadPart(ctx context.Context, in *awss3.UploadPartInput) (*awss3.UploadPartOutput, error) {
-	return call(ctx, in, b.objects.UploadPart)
+	return callLong(ctx, in, b.objects.UploadPart)
 }
 
 func (b *backend) UploadPartCopy(ctx context.Context, in *awss3.UploadPartCopyInput) (s3response.CopyPartResult, error) {
 	if err := b.checkCopySource(httpOf(ctx), *in.CopySource); err != nil {
 		return s3response.CopyPartResult{}, err
 	}
-	return call(ctx, in, b.objects.UploadPartCopy)
+	return callLong(ctx, in, b.objects.UploadPartCopy)
 }
 
 func (b *backend) ListParts(ctx context.Context, in *awss3.ListPartsInput) (s3response.ListPartsResult, error) {
@@ -83,9 +83,9 @@ func (b *backend) AbortMultipartUpload(ctx context.Context, in *awss3.AbortMulti
 }
 
 func (b *backend) CompleteMultipartUpload(ctx context.Context, in *awss3.CompleteMultipartUploadInput) (out s3response.CompleteMultipartUploadResult, version string, _ error) {
-	err := do(ctx, in, func(ctx context.Context, in *awss3.CompleteMultipartUploadInput) (err error) {
+	out, err := callLong(ctx, in, func(ctx context.Context, in *awss3.CompleteMultipartUploadInput) (_ s3response.CompleteMultipartUploadResult, err error) {
 		out, version, err = b.objects.CompleteMultipartUpload(ctx, in)
-		return err
+		return out, err
 	})
 	return out, version, err
 }
@@ -98,7 +98,7 @@ func (b *backend) CopyObject(ctx context.Context, in s3response.CopyObjectInput)
 	if in.Metadata != nil {
 		addQueryMetadata(rc, in.Metadata)
 	}
-	return call(ctx, in, b.objects.CopyObject)
+	return callLong(ctx, in, b.objects.CopyObject)
 }
 
 // tagging holds the arguments of the object tagging methods.

@@ -8,6 +8,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/claudefs/claudefs/gateway/s3/internal/object"
+	"github.com/claudefs/claudefs/gateway/s3/internal/transport"
 )
 
 const (
@@ -56,5 +57,6 @@ func objectOptions(rc *fasthttp.RequestCtx) object.Options {
 		Private:    aws.ToString(header(aclHeader)) == string(types.ObjectCannedACLPrivate),
 		IfRange:    aws.ToString(header("If-Range")),
 		Conditions: object.Conditions{IfMatch: header("If-Match"), IfNoneMatch: header("If-None-Match")},
+		Received:   func() { transport.WatchHangUp(rc) },
 	}
 }

@@ -22,6 +22,9 @@ func (s *Server) health(c fiber.Ctx) error {
 		return c.Next()
 	}
 	_, err, _ := s.probes.Do("", func() (any, error) {
+		if err := s.contact.Err(); err != nil {
+			return nil, err
+		}
 		ctx, cancel := context.WithTimeout(s.ctx, healthTimeout)
 		defer cancel()
 		if _, err := s.fs.Statfs(ctx); err != nil {

@@ -44,7 +44,8 @@ func (g *gateway) signRaw(method, path string, header map[string]string, length 
 }
 
 // sendAndHangUp sends a request with any body, even one that does not match its length, and returns
-// the response's status, or 0 if there is none.
+// the response's status, or 0 if there is none. It hangs up only after a body that is too short,
+// because that abandons a request.
 func (g *gateway) sendAndHangUp(req *http.Request, body []byte) int {
 	conn := value(net.Dial("tcp", req.URL.Host)).(*net.TCPConn)
 	defer conn.Close()
@@ -52,7 +53,9 @@ func (g *gateway) sendAndHangUp(req *http.Request, body []byte) int {
 	fmt.Fprintf(&message, "%s %s HTTP/1.1\r\nHost: %s\r\nContent-Length: %d\r\n", req.Method, req.URL.RequestURI(), req.URL.Host, req.ContentLength)
 	req.Header.Write(&message)
 	conn.Write(slices.Concat(message.Bytes(), []byte("\r\n"), body)) // may be rejected early
-	conn.CloseWrite()
+	if int64(len(body)) < req.ContentLength {
+		conn.CloseWrite()
+	}
 	resp, err := http.ReadResponse(bufio.NewReader(conn), req)
 	if err != nil {
 		return 0

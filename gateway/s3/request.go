@@ -13,9 +13,11 @@ import (
 	"github.com/versity/versitygw/s3err"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keys"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
 	"github.com/claudefs/claudefs/gateway/s3/internal/object"
+	"github.com/claudefs/claudefs/gateway/s3/internal/transport"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/vfs"
 )
@@ -49,7 +51,7 @@ var traceKinds = map[string]string{
 
 // admit is the first handler of a request.
 func (s *Server) admit(c fiber.Ctx) error {
-	r := &request{Context: s.ctx, server: s, start: time.Now(), fiber: c}
+	r := &request{Context: transport.Context(c.RequestCtx()), server: s, start: time.Now(), fiber: c}
 	r.trace.Begin(s.cfg.Client.Traces(), 0, r.start)
 	r.trace.Is(traceKinds[c.Method()], 0)
 	c.RequestCtx().SetUserValue(requestKey{}, r)
@@ -57,6 +59,8 @@ func (s *Server) admit(c fiber.Ctx) error {
 	// versitygw's own limit ends with the handler, before an object's data is sent.
 	if s.inFlight.Add(1) > int64(s.cfg.MaxRequests) {
 		refusal = s3err.GetAPIError(s3err.ErrSlowDown)
+	} else if r.cause = contact.Check(r); r.cause != nil {
+		refusal = keyspace.S3Error(r.cause).BaseError()
 	} else if feature := unsupported(c.Request(), s.cfg.Domain); feature != "" {
 		refusal = notImplemented(feature)
 	} else if err := c.Next(); err != nil {
@@ -130,9 +134,32 @@ func ownerID(ctx context.Context, uid uint32) string {
 }
 
 // call runs a backend method for versitygw. It gives the method a copy of its input and the
-// request's own context, and converts its error.
-func call[In, Out any](ctx context.Context, in In, method func(context.Context, In) (Out, error)) (out Out, err error) {
+// request's own context, and converts its error. A change has a deadline.
+func call[In, Out any](ctx context.Context, in In, method func(context.Context, In) (Out, error)) (Out, error) {
 	rc := httpOf(ctx)
+	return callLong(ctx, in, func(ctx context.Context, in In) (Out, error) {
+		if isChange(rc) {
+			var cancel context.CancelFunc
+			ctx, cancel = contact.WithDeadline(ctx, transport.LastRead(rc))
+			defer cancel()
+		}
+		if err := contact.Check(ctx); err != nil {
+			return *new(Out), err
+		}
+		return method(ctx, in)
+	})
+}
+
+func isChange(rc *fasthttp.RequestCtx) bool { return !rc.IsGet() && !rc.IsHead() }
+
+// callLong is like call, for a method whose duration depends on the amount of data. It goes on
+// while its client is connected, and sets the deadlines of its changes itself.
+func callLong[In, Out any](ctx context.Context, in In, method func(context.Context, In) (Out, error)) (out Out, err error) {
+	rc := httpOf(ctx)
+	// An upload reads the connection itself, and starts the watch when it has all its data.
+	if isChange(rc) && rc.UserValue(string(utils.ContextKeyBodyReader)) == nil {
+		transport.WatchHangUp(rc)
+	}
 	r := requestOf(rc)
 	if ctx, err = r.authenticate(rc); err != nil {
 		return out, err

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keys"
 	"github.com/claudefs/claudefs/gateway/s3/internal/transport"
 	"github.com/claudefs/claudefs/internal/ctxtime"
@@ -41,6 +42,7 @@ type Server struct {
 	cancel   context.CancelFunc
 	inFlight atomic.Int64 // requests
 	keys     *keys.Store
+	contact  *contact.Monitor
 	observer *observer
 	probes   singleflight.Group // health checks
 
@@ -69,6 +71,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cfg.MaxRequests = cmp.Or(cfg.MaxRequests, DefaultMaxRequests)
 	s := &Server{cfg: cfg, observer: newObserver(cfg.Logger)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.contact = contact.Start(cfg.Client, cfg.Logger)
 	s.keys = keys.New(s.ctx, cfg.Client, cfg.Logger)
 	for _, step := range []func(context.Context) error{s.openRoot, s.serve, s.registerMetrics} {
 		if err := step(ctx); err != nil {
@@ -118,7 +121,8 @@ func (s *Server) serve(ctx context.Context) error {
 	}
 	s.addr = listener.Addr()
 	s.http = transport.Serve(listener, transport.Config{
-		TLS: s.cfg.TLS, Handler: router.Handler(), Domain: s.cfg.Domain, StallTimeout: stallTimeout, Logger: s.cfg.Logger,
+		TLS: s.cfg.TLS, Handler: router.Handler(), Domain: s.cfg.Domain, StallTimeout: stallTimeout,
+		Context: s.ctx, Contact: s.contact, Logger: s.cfg.Logger,
 	})
 	return nil
 }
@@ -155,6 +159,7 @@ func (s *Server) Close(ctx context.Context) error {
 			s.http.Close(draining, s.cancel)
 		}
 		s.cancel()
+		s.contact.Close()
 		s.expirer.Wait()
 		if s.fs != nil {
 			s.backend.objects.Close()

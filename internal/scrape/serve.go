@@ -61,14 +61,28 @@ func (s Server) Serve(ln net.Listener) (stop func()) {
 		}
 	})
 	if s.Healthy != nil {
-		mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
-			if err := s.Healthy(); err != nil {
-				http.Error(w, err.Error(), http.StatusServiceUnavailable)
-				return
-			}
-			_, _ = w.Write([]byte("ok\n"))
-		})
+		mux.HandleFunc("GET /healthz", s.health)
 	}
+	return s.serve(ln, mux)
+}
+
+// ServeHealth is like Server.Serve, but serves only /_health, to everyone and over plain HTTP. It
+// is for load balancers, which have no certificate of the cluster.
+func ServeHealth(ln net.Listener, healthy func() error, log *slog.Logger) (stop func()) {
+	s, mux := Server{Healthy: healthy, Logger: log}, http.NewServeMux()
+	mux.HandleFunc("GET /_health", s.health)
+	return s.serve(ln, mux)
+}
+
+func (s Server) health(w http.ResponseWriter, _ *http.Request) {
+	if err := s.Healthy(); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	_, _ = w.Write([]byte("ok\n"))
+}
+
+func (s Server) serve(ln net.Listener, mux *http.ServeMux) (stop func()) {
 	srv := &http.Server{Handler: mux, ReadTimeout: timeout, WriteTimeout: timeout, ErrorLog: slog.NewLogLogger(s.Logger.Handler(), slog.LevelDebug)}
 	srv.ConnState = limitConns(maxConns)
 	srv.SetKeepAlivesEnabled(false) // Every request then checks the certificate again.

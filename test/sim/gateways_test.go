@@ -6,14 +6,18 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/sim/simnet"
 )
 
@@ -49,6 +53,43 @@ func (s *site) newGateway() gateway {
 	g.listener, err = g.user.Listen(gatewayAddr)
 	s.must(err)
 	return g
+}
+
+// isDisconnect reports whether a call failed because the gateway closed its connection.
+func isDisconnect(err error) bool {
+	return slices.ContainsFunc([]error{io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE}, func(cause error) bool {
+		return errors.Is(err, cause)
+	})
+}
+
+// patientStore repeats what a gateway refuses because it has lost the cluster, as a hard mount and
+// an S3 SDK do. Any other request for a retry still needs an allowance.
+type patientStore struct {
+	objectStore
+	gateway *mount
+}
+
+func (s patientStore) retry(ctx context.Context, attempt func() error) error {
+	const resumeTime = 2 * time.Second // A gateway refuses requests for a moment after its return.
+	for {
+		start, err := time.Now(), attempt()
+		wasAway := s.gateway.client.InContactFor() < time.Since(start)+resumeTime
+		if !errors.Is(err, errRetryLater) || !wasAway || s.gateway.crashed.Load() || ctxtime.Sleep(ctx, time.Second) != nil {
+			return err
+		}
+	}
+}
+
+func (s patientStore) put(ctx context.Context, name string, data []byte, rng *rand.Rand) error {
+	return s.retry(ctx, func() error { return s.objectStore.put(ctx, name, data, rng) })
+}
+
+func (s patientStore) get(ctx context.Context, name string) (data []byte, err error) {
+	err = s.retry(ctx, func() (err error) {
+		data, err = s.objectStore.get(ctx, name)
+		return err
+	})
+	return data, err
 }
 
 // mountStore publishes files by rename.
@@ -119,7 +160,7 @@ func startGateways(ctx context.Context, r *run, dirName string, serve func(gatew
 	var gateways [2]frontEnd
 	for i := range gateways {
 		g := s.newGateway()
-		gateways[i] = frontEnd{auditedStore{serve(g), s.audit, dir}, g.mount}
+		gateways[i] = frontEnd{auditedStore{patientStore{serve(g), g.mount}, s.audit, dir}, g.mount}
 	}
 	anyFrontEnd := func(rng *rand.Rand) frontEnd {
 		if via := pick(rng, gateways[0], gateways[1], mounted(pick(rng, s.steady...))); !via.crashed.Load() {

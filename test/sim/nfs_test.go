@@ -23,29 +23,60 @@ type nfsStore struct {
 
 const nfsBlockBytes = 64 << 10
 
+// nfsGateway is an NFS gateway that exports /nfs. As an objectStore, it connects for each call.
+type nfsGateway struct {
+	gateway
+	server *nfs.Server
+	dir    nfsclient.Handle
+	run    *run
+}
+
 func startNFS(ctx context.Context, r *run) func(*mount) {
-	return startGateways(ctx, r, "nfs", func(g gateway) objectStore {
-		ctx := within(callTimeout)
-		key, err := g.client.GatewayKey(ctx, "nfs")
-		r.must(err)
-		server, err := nfs.Start(ctx, nfs.Config{
-			Client: g.client, Key: key, Listener: g.listener, Logger: r.world.Log.With("at", g.name),
-			Exports: []nfs.Export{{Path: "/nfs", Squash: vfs.SquashNone}},
-		})
-		r.must(err)
-		r.t.Cleanup(func() { _ = server.Close(within(time.Second)) }) // It may have crashed.
-		conn, err := g.user.Dial(ctx, gatewayAddr)
-		r.must(err)
-		s := &nfsStore{Client: nfsclient.New(conn), run: r}
-		r.t.Cleanup(func() { _ = s.Close() })
-		s.dir, err = s.Mount(ctx, "/nfs")
-		r.must(err)
-		return s
+	return startGateways(ctx, r, "nfs", func(g gateway) objectStore { return serveNFS(r, g) })
+}
+
+func serveNFS(r *run, g gateway) *nfsGateway {
+	ctx := within(callTimeout)
+	key, err := g.client.GatewayKey(ctx, "nfs")
+	r.must(err)
+	server, err := nfs.Start(ctx, nfs.Config{
+		Client: g.client, Key: key, Listener: g.listener, Logger: r.world.Log.With("at", g.name),
+		Exports: []nfs.Export{{Path: "/nfs", Squash: vfs.SquashNone}},
 	})
+	r.must(err)
+	r.t.Cleanup(func() { _ = server.Close(within(time.Second)) }) // It may have crashed.
+	n := &nfsGateway{gateway: g, server: server, run: r}
+	s := n.dial()
+	defer s.Close()
+	n.dir, err = s.Mount(ctx, "/nfs")
+	r.must(err)
+	return n
+}
+
+// dial returns a new connection, which the caller closes.
+func (g *nfsGateway) dial() *nfsStore {
+	conn, err := g.user.Dial(within(callTimeout), gatewayAddr)
+	g.run.must(err)
+	return &nfsStore{nfsclient.New(conn), g.run, g.dir}
+}
+
+func (g *nfsGateway) put(ctx context.Context, name string, data []byte, rng *rand.Rand) error {
+	s := g.dial()
+	defer s.Close()
+	return s.put(ctx, name, data, rng)
+}
+
+func (g *nfsGateway) get(ctx context.Context, name string) ([]byte, error) {
+	s := g.dial()
+	defer s.Close()
+	return s.get(ctx, name)
 }
 
 // nfsError gives an error the kind that a mount would report.
 func nfsError(err error) error {
+	if isDisconnect(err) {
+		return errRetryLater
+	}
 	for cause, kind := range map[error]error{
 		nfsclient.ErrJukebox: errRetryLater, nfsclient.ErrNoSpc: cfs.NoSpace, nfsclient.ErrDQuot: cfs.QuotaExceeded, context.DeadlineExceeded: cfs.Timeout,
 	} {

@@ -8,10 +8,12 @@ import (
 	"bytes"
 	"context"
 	"encoding/xml"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/url"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/valyala/fasthttp"
@@ -34,15 +36,17 @@ type s3Store struct{ *s3client.Client }
 func startS3(ctx context.Context, r *run) func(*mount) {
 	key, err := r.sites[0].Admin.CreateAccessKey(within(callTimeout), cfs.AccessKey{})
 	r.must(err)
-	return startGateways(ctx, r, bucket, func(g gateway) objectStore {
-		server, err := s3.Start(within(callTimeout), s3.Config{Client: g.client, Listener: g.listener, Umask: 0o022, Logger: r.world.Log.With("at", g.name)})
-		r.must(err)
-		r.t.Cleanup(func() { _ = server.Close(within(time.Second)) }) // It may have crashed.
-		c := s3client.New(gatewayAddr, key.ID, key.Secret)
-		c.DialWith(g.user.Dial)
-		r.t.Cleanup(c.Close)
-		return s3Store{c}
-	})
+	return startGateways(ctx, r, bucket, func(g gateway) objectStore { return serveS3(r, g, key) })
+}
+
+func serveS3(r *run, g gateway, key cfs.AccessKey) s3Store {
+	server, err := s3.Start(within(callTimeout), s3.Config{Client: g.client, Listener: g.listener, Umask: 0o022, Logger: r.world.Log.With("at", g.name)})
+	r.must(err)
+	r.t.Cleanup(func() { _ = server.Close(within(time.Second)) }) // It may have crashed.
+	c := s3client.New(gatewayAddr, key.ID, key.Secret)
+	c.DialWith(g.user.Dial)
+	r.t.Cleanup(c.Close)
+	return s3Store{c}
 }
 
 // send returns the body and the ETag of the response. An error has the kind that a mount would
@@ -52,6 +56,9 @@ func (s s3Store) send(ctx context.Context, method, name string, query url.Values
 	header, err := s.Do(ctx, s3client.Request{
 		Method: method, Path: "/" + bucket + "/" + name, Query: query, Body: bytes.NewReader(body), Size: int64(len(body)), Response: &response,
 	})
+	if isDisconnect(err) {
+		return nil, "", fmt.Errorf("%w: %v", errRetryLater, err)
+	}
 	for text, kind := range map[string]error{
 		"503 Service": errRetryLater, "507 Insufficient": cfs.NoSpace, "QuotaExceeded": cfs.QuotaExceeded, context.DeadlineExceeded.Error(): cfs.Timeout,
 	} {
@@ -93,4 +100,64 @@ func (s s3Store) putMultipart(ctx context.Context, name string, data []byte) err
 	const parts = "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>%s</ETag></Part></CompleteMultipartUpload>"
 	_, _, err = s.send(ctx, "POST", name, url.Values{"uploadId": {upload.ID}}, fmt.Appendf(nil, parts, etag))
 	return err
+}
+
+// A client gives up its requests at a gateway that is cut off, and goes on at another.
+func TestS3GatewayDropsAbandonedRequests(t *testing.T) {
+	for name, c := range abandonments {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, threeServers(), func(r *run) {
+				s := r.sites[0]
+				s.steady[0].mkdir(cfs.RootIno, bucket)
+				key, err := s.Admin.CreateAccessKey(within(callTimeout), cfs.AccessKey{})
+				r.must(err)
+				machine := s.newGateway()
+				cut, other := serveS3(r, machine, key), serveS3(r, s.newGateway(), key)
+				send := func(ctx context.Context, via s3Store, method, name, body string) error {
+					_, _, err := via.send(ctx, method, name, nil, []byte(body))
+					return err
+				}
+				names := []string{"replaced", "deleted"}
+				for _, name := range names {
+					r.must(send(within(callTimeout), cut, "PUT", name, "old"))
+				}
+
+				heal := r.world.Isolate(machine.machine)
+				time.AfterFunc(c.outage, heal)
+				patience := within(settleTimeout)
+				if c.hangsUp {
+					patience = within(time.Second)
+				}
+				results := make(chan error, 2)
+				go func() { results <- send(patience, cut, "PUT", "replaced", "abandoned") }()
+				go func() { results <- send(patience, cut, "PUT", "created", "abandoned") }()
+				for range 2 {
+					if err := <-results; err == nil || !c.hangsUp && !errors.Is(err, errRetryLater) {
+						r.violated("a PUT at the gateway that is cut off returned %v", err)
+					}
+				}
+				if err := send(within(time.Second), cut, "DELETE", "deleted", ""); err == nil {
+					r.violated("a DELETE passed the cut")
+				}
+				if !c.hangsUp {
+					if _, err := cut.Do(within(time.Second), s3client.Request{Method: "GET", Path: "/_health"}); !strings.Contains(fmt.Sprint(err), "503") {
+						r.violated("the health probe returned %v, want 503", err)
+					}
+				}
+				for _, name := range names {
+					r.must(send(within(callTimeout), other, "PUT", name, "new"))
+				}
+
+				time.Sleep(c.outage + 10*time.Second)
+				for _, name := range names {
+					if data, err := cut.get(within(callTimeout), name); string(data) != "new" {
+						r.violated("%s has %q (%v), want the acknowledged version", name, data, err)
+					}
+				}
+				if _, err := cut.get(within(callTimeout), "created"); !strings.Contains(fmt.Sprint(err), "NoSuchKey") {
+					r.violated("reading the abandoned object returned %v", err)
+				}
+			})
+		})
+	}
 }

@@ -29,6 +29,7 @@ type Flags struct {
 	exports   exportList
 	listen    address
 	advertise address
+	health    address
 	portmap   portmapMode
 	pnfs      cli.OnOff
 	memory    units.Bytes
@@ -42,6 +43,7 @@ func (f *Flags) Add(fl *pflag.FlagSet, prefix string) {
 	fl.Var(&f.exports, "export", "directory to serve over NFS, as \"PATH [CLIENT[(OPTION,..)]..]\"; repeatable; without clients, only to loopback")
 	fl.Var(&f.listen, prefix+"listen", "HOST[:PORT] for NFS, MOUNT and NLM; no host means all addresses")
 	fl.Var(&f.advertise, prefix+"advertise", "HOST[:PORT] at which pNFS clients reach this gateway (default: the listen address, or the one that reaches the cluster)")
+	fl.Var(&f.health, prefix+"health", "[HOST]:PORT for health probes of the NFS gateway, which get /_health over plain HTTP (default: none)")
 	fl.Var(&f.portmap, prefix+"portmap", "register with rpcbind, or serve port 111 if it is not running; auto does so if the NFS port is 2049")
 	fl.Var(&f.pnfs, prefix+"pnfs", "give NFSv4.1 clients layouts that spread I/O over the gateways")
 	fl.Var(&f.memory, prefix+"memory", "memory for NFS requests and replies in flight")
@@ -61,6 +63,9 @@ func (f *Flags) MemoryBytes() int64 { return int64(f.memory) }
 func (f *Flags) Check() error {
 	if f.leaseTime != 0 && (f.leaseTime < minLeaseTime || f.leaseTime > maxLeaseTime) {
 		return cli.Usage("--"+f.prefix+"lease-time", "want a duration from 1s to 1h")
+	}
+	if f.health.host != "" && f.health.port == 0 {
+		return cli.Usage("--"+f.prefix+"health", "invalid address %q: want a port too, such as :2050", f.health.host)
 	}
 	if clientcmd.IsWildcard(f.advertise.host) && f.advertise.host != "" {
 		return cli.Usage("--"+f.prefix+"advertise", "clients cannot connect to %s: want an address of this machine", f.advertise.host)

@@ -41,8 +41,9 @@ type Host struct {
 
 // Gateway is a running NFS gateway with its own session.
 type Gateway struct {
-	Client *client.Client
-	server *nfs.Server
+	Client     *client.Client
+	server     *nfs.Server
+	stopHealth func() // nil without --health
 }
 
 // Start connects to the cluster and serves the exports. ctx bounds only the start.
@@ -88,6 +89,9 @@ func (f *Flags) serve(ctx context.Context, g *Gateway, h Host) error {
 	} else if err != nil {
 		return err
 	}
+	if err := f.serveHealth(ctx, g, log); err != nil {
+		return err
+	}
 	if err := h.Registerer.Register(reg); err != nil {
 		return cfs.E("register the NFS metrics", cfs.Invalid, err)
 	}
@@ -117,6 +121,9 @@ func (f *Flags) advertisedHost(ctx context.Context, servers []string) (string, e
 // Close stops serving, commits buffered writes and closes the client. Locks stay until the session
 // expires, so that their owners can reclaim them from the next process.
 func (g *Gateway) Close(ctx context.Context) (err error) {
+	if g.stopHealth != nil {
+		g.stopHealth()
+	}
 	if g.server != nil {
 		err = g.server.Close(ctx)
 	}

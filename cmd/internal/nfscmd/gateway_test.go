@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net/http"
+	"net/url"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
+	"github.com/claudefs/claudefs/internal/ports"
 	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 )
 
@@ -29,8 +32,15 @@ func (r notifyingRegistry) Register(c prometheus.Collector) error {
 func TestStartAfterLateFailure(t *testing.T) {
 	cluster := testcluster.New(t, testcluster.Options{})
 	var f Flags
+	port, err := ports.Reserve()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer port.Release()
+	health := port.Addr
 	fl := pflag.NewFlagSet("", pflag.ContinueOnError)
-	if f.Add(fl, ""); fl.Parse([]string{"--export", "/", "--listen", "127.0.0.1:0"}) != nil {
+	f.Add(fl, "")
+	if fl.Parse([]string{"--export", "/", "--listen", "127.0.0.1:0", "--health", health}) != nil {
 		t.Fatal("the flags are invalid")
 	}
 	first, cancel := context.WithCancel(t.Context())
@@ -45,6 +55,14 @@ func TestStartAfterLateFailure(t *testing.T) {
 	g, err := f.Start(t.Context(), h)
 	if err != nil {
 		t.Fatal(err)
+	}
+	resp, err := new(http.Transport).RoundTrip(&http.Request{URL: &url.URL{Scheme: "http", Host: health, Path: "/_health"}, Header: http.Header{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		t.Errorf("the health probe returned %s", resp.Status)
 	}
 	if err := g.Close(t.Context()); err != nil {
 		t.Error(err)

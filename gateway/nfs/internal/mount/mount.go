@@ -14,6 +14,7 @@ import (
 	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
@@ -77,6 +78,7 @@ func New(exports *export.Registry, o *observe.Observer) *Server {
 
 // ServeRPC implements rpc.Handler.
 func (s *Server) ServeRPC(ctx context.Context, c *rpc.Call) (err error) {
+	ctx = contact.Detach(ctx) // MOUNT has no status that asks for a retry.
 	if !s.protocol.Has(c.Proc) {
 		return rpc.ErrProcUnavail
 	}

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
@@ -116,7 +118,14 @@ func (s *Server) ServeRPC(ctx context.Context, c *rpc.Call) error {
 		_, err := s.execute(ctx, c, p)
 		return err
 	}
-	entry, err := s.replies.begin(ctx, c)
+	// A WRITE has no deadline, because it may have to wait for its data to cross a slow link.
+	if p.replay == once {
+		var cancel context.CancelFunc
+		ctx, cancel = contact.WithDeadline(ctx, time.Now())
+		defer cancel()
+	}
+	// A retransmission needs a reply, however long its original takes.
+	entry, err := s.replies.begin(contact.Detach(ctx), c)
 	if entry == nil {
 		return err
 	}
@@ -134,7 +143,10 @@ func (s *Server) execute(ctx context.Context, c *rpc.Call, p *procedure) (final 
 	}
 	r.ctx = r.protocol.Begin(ctx, c.Proc)
 	r.reply.Uint32(uint32(nfsstat.OK))
-	err := p.run(r)
+	err := contact.Check(ctx)
+	if err == nil {
+		err = p.run(r)
+	}
 	switch {
 	case err == nil:
 		r.ctx.End("", nil)
@@ -144,6 +156,11 @@ func (s *Server) execute(ctx context.Context, c *rpc.Call, p *procedure) (final 
 		return false, c.Args.Err()
 	}
 	st := nfsstat.Of(err)
+	if st == nfsstat.ErrDelay && r.protocol == s.pnfs && contact.Check(ctx) != nil {
+		// The client would keep trying this data server. A stale handle sends it back to its metadata
+		// server, which then avoids this one.
+		st = nfsstat.ErrStale
+	}
 	r.putFailure(st, p.failure)
 	r.ctx.End(st.String(), err)
 	return r.objects[0].Export != nil && st != nfsstat.ErrDelay, nil

@@ -2,8 +2,10 @@ package nfs4
 
 import (
 	"context"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/state"
@@ -35,6 +37,8 @@ type compound struct {
 	minor          uint32
 	index, count   int // of the current operation, and of all
 	current, saved filehandle
+	received       time.Time
+	changed        bool // an operation has made a change
 
 	// SEQUENCE sets these.
 	session *state.Session
@@ -87,12 +91,26 @@ func (c *compound) step(ctx context.Context) nfsstat.Status {
 	statusAt := c.res.Placeholder()
 	c.cause, c.keepResults = nil, false
 
-	op, observed := operations[index], c.observed.Begin(ctx, index)
+	op := operations[index]
+	abandonable := c.isAbandonable(number, op)
+	switch {
+	case !abandonable:
+		ctx = contact.Detach(ctx)
+	case op.flags&changes != 0 && number != proto.OpWrite: // Data may have to cross a slow link.
+		var cancel context.CancelFunc
+		ctx, cancel = contact.WithDeadline(ctx, c.received)
+		defer cancel()
+	}
+	observed := c.observed.Begin(ctx, index)
 	observed.Trace(c.current.Ino)
 	st := c.admit(number, op)
+	if st == nfsstat.OK && abandonable {
+		st = c.status(contact.Check(ctx))
+	}
 	if st == nfsstat.OK {
 		st = op.run(c, observed)
 	}
+	c.changed = c.changed || st == nfsstat.OK && op.flags&changes != 0
 	if c.session != nil && (st == nfsstat.OK || c.keepResults) {
 		if tooBig := c.checkReply(0); tooBig != nfsstat.OK {
 			st, c.keepResults = tooBig, false
@@ -110,6 +128,18 @@ func (c *compound) step(ctx context.Context) nfsstat.Status {
 	}
 	observed.End(st.String(), c.cause)
 	return st
+}
+
+// isAbandonable reports whether an operation fails with ErrDelay if its request is abandoned.
+func (c *compound) isAbandonable(number proto.Op, op operation) bool {
+	switch {
+	case op.flags&needsHandle == 0: // Clients keep their sessions and leases during an outage.
+		return false
+	case releasesState(number): // Other clients may be waiting for it.
+		return false
+	}
+	// After ErrDelay the client repeats the whole COMPOUND, including a change that has been made.
+	return !c.changed || op.flags&changes != 0
 }
 
 // admit checks that an operation may run at this point of the COMPOUND.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
@@ -54,6 +55,7 @@ type options struct {
 	name     string          // of the cluster session
 	stateDir string
 	gateways func(context.Context) ([]cfs.Gateway, error)
+	contact  *contact.Monitor
 }
 
 // server is an NFSv4.1 server on a real cluster, with a clock that only the test advances.
@@ -86,7 +88,7 @@ func start(t testing.TB, o options) *server {
 	if o.gateways != nil {
 		cfg.Devices = &pnfs.Devices{Gateways: o.gateways, Session: s.cluster.Session, Now: cfg.Now, Logger: logger}
 	}
-	handler, transport, l := value(nfs4.New(cfg)), rpc.NewServer(rpc.Config{}), value(env.Listen("tcp", "127.0.0.1:0"))
+	handler, transport, l := value(nfs4.New(cfg)), rpc.NewServer(rpc.Config{Contact: o.contact}), value(env.Listen("tcp", "127.0.0.1:0"))
 	s.metrics.MustRegister(handler, cfg.Observer)
 	transport.Register(proto.Program, proto.Version, handler)
 	transport.Serve(l)

@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/state"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
@@ -84,8 +85,8 @@ func (c *compound) lock(ctx context.Context) nfsstat.Status {
 // acquire sets a lock in the cluster. If the error is cfs.Locked, it tries to return the conflict.
 func (c *compound) acquire(ctx context.Context, l cfs.Lock, reclaim bool) (conflict cfs.Lock, err error) {
 	fs, ino := c.current.FS.Preauthorized(), c.current.Ino
-	if reclaim {
-		return conflict, fs.ReclaimLock(ctx, c.cred(), ino, l)
+	if reclaim { // A canceled reclaim may succeed, and its repetition would then fail.
+		return conflict, fs.ReclaimLock(contact.Detach(ctx), c.cred(), ino, l)
 	}
 	for range maxLockAttempts {
 		if err = fs.SetLock(ctx, c.cred(), ino, l, false); !errors.Is(err, cfs.Locked) {

@@ -98,7 +98,7 @@ func (c *compound) create(ctx context.Context) nfsstat.Status {
 		return st
 	}
 	node.Change = ch.Change
-	r, err := c.current.Create(ctx, c.cred(), name, node)
+	r, err := c.current.CreateGuarded(ctx, c.cred(), name, node)
 	c.current = c.reach(c.current.Export, r.Attr.Ino, r.Attr.Mode)
 	c.writeChangeInfo(&before, &r.Dir)
 	ch.appliedTo(&r.Attr).Write(c.res)
@@ -111,16 +111,15 @@ func (c *compound) remove(ctx context.Context) nfsstat.Status {
 	if st = cmp.Or(st, nameStatus); st != nfsstat.OK {
 		return st
 	}
-	fs := c.current.FS
-	victim, err := fs.Lookup(ctx, c.cred(), c.current.Ino, name)
+	victim, err := c.current.FS.Lookup(ctx, c.cred(), c.current.Ino, name)
 	if err != nil {
 		return c.status(err)
 	}
-	remove := fs.Unlink
+	remove := c.current.Unlink
 	if victim.IsDir() {
-		remove = fs.Rmdir
+		remove = c.current.Rmdir
 	}
-	r, err := remove(ctx, c.cred(), c.current.Ino, name)
+	r, err := remove(ctx, c.cred(), name)
 	c.writeChangeInfo(&before, &r.Dir)
 	return c.status(err)
 }
@@ -145,7 +144,7 @@ func (c *compound) link(ctx context.Context) nfsstat.Status {
 	if source, st := c.attrOf(ctx, &c.saved); st != nfsstat.OK || source.IsDir() {
 		return cmp.Or(st, nfsstat.ErrIsDir)
 	}
-	r, err := c.current.FS.Link(ctx, c.cred(), c.saved.Ino, c.current.Ino, name)
+	r, err := c.current.Link(ctx, c.cred(), c.saved.Ino, name)
 	c.writeChangeInfo(&before, &r.Dir)
 	return c.status(err)
 }
@@ -161,7 +160,7 @@ func (c *compound) rename(ctx context.Context) nfsstat.Status {
 	if st := cmp.Or(fromStatus, toStatus, oldStatus, newStatus); st != nfsstat.OK {
 		return st
 	}
-	r, err := c.current.FS.Rename(ctx, c.cred(), from.Ino, oldName, to.Ino, newName, vfs.RenameOptions{})
+	r, err := c.saved.Rename(ctx, c.cred(), oldName, to.Ino, newName)
 	c.writeChangeInfo(&from, &r.Dir)
 	c.writeChangeInfo(&to, &r.NewDir)
 	return c.status(err)

@@ -196,7 +196,11 @@ func (c *compound) createFile(ctx context.Context, a *openArgs, f *opened) (err 
 	if a.exclusive() {
 		r, f.created, err = c.current.CreateExclusive(ctx, c.cred(), a.name, a.attrs.Change, a.verifier)
 	} else {
-		r, err = c.current.Create(ctx, c.cred(), a.name, export.Node{Type: cfs.ModeRegular, Change: a.attrs.Change})
+		create := c.current.CreateGuarded
+		if a.how == proto.CreateUnchecked {
+			create = c.current.Create
+		}
+		r, err = create(ctx, c.cred(), a.name, export.Node{Type: cfs.ModeRegular, Change: a.attrs.Change})
 		f.created = err == nil
 	}
 	if f.Attr, f.own = r.Attr, err == nil; f.created {

@@ -118,7 +118,7 @@ func (s *Server) ServeRPC(ctx context.Context, call *rpc.Call) error {
 		return rpc.ErrProcUnavail
 	}
 	pseudo := s.currentPseudoFS()
-	c := &compound{Server: s, exports: pseudo.exports, pseudo: pseudo, call: call, args: &call.Args, res: &call.Reply}
+	c := &compound{Server: s, exports: pseudo.exports, pseudo: pseudo, call: call, args: &call.Args, res: &call.Reply, received: time.Now()}
 	return c.run(ctx)
 }
 

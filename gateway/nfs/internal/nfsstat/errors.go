@@ -43,7 +43,7 @@ func Of(err error) Status {
 		return ErrBadHandle
 	case errors.Is(err, export.ErrNotAdmitted):
 		return ErrAccess
-	case errors.Is(err, context.Canceled), errors.Is(err, rpc.ErrBusy):
+	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded), errors.Is(err, rpc.ErrBusy):
 		return ErrDelay
 	}
 	return cmp.Or(byKind[cfs.KindOf(err)], ErrIO)

@@ -106,5 +106,13 @@ func (e *Env) Connect(t testing.TB, cfg client.Config) *client.Client {
 	return e.start(t).NewClient(t, cfg).Client
 }
 
+// ConnectCuttable is like Connect, and also returns a function that cuts the client off from the
+// cluster until heal is called. It needs Simulate.
+func (e *Env) ConnectCuttable(t testing.TB, cfg client.Config) (_ *client.Client, cut func() (heal func())) {
+	t.Helper()
+	c := e.start(t).NewClient(t, cfg)
+	return c.Client, func() func() { return e.world.Isolate(c.Host.Machine) }
+}
+
 // Admin returns an administrator's client of the cluster.
 func (e *Env) Admin(t testing.TB) *admin.Client { return e.start(t).Admin }

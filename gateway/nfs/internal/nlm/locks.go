@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/vfs"
 )
@@ -165,8 +166,11 @@ func (s *Server) lock(ctx context.Context, r *request) (status, error) {
 			return noLocks, nil
 		}
 	}
-	if r.reclaim {
-		return granted, s.reclaim(ctx, r, held)
+	if r.reclaim { // A client does not repeat a reclaim that fails.
+		return granted, s.reclaim(contact.Detach(ctx), r, held)
+	}
+	if err := contact.Check(ctx); err != nil {
+		return failed, err
 	}
 	if st, ok := s.poll(r); ok {
 		return st, nil

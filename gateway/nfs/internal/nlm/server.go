@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/portmap"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
@@ -58,7 +60,7 @@ const (
 	denied
 	noLocks
 	blocked
-	_ // There is no grace period.
+	retryLater // NLM4_DENIED_GRACE_PERIOD, after which a client repeats its request
 	deadlock
 	readOnly
 	staleHandle
@@ -67,7 +69,7 @@ const (
 )
 
 // statusNames are for metrics, in which a conflict is not an error.
-var statusNames = [...]string{noLocks: "nolocks", deadlock: "deadlock", readOnly: "rofs", staleHandle: "stale", tooBig: "fbig", failed: "failed"}
+var statusNames = [...]string{noLocks: "nolocks", retryLater: "delay", deadlock: "deadlock", readOnly: "rofs", staleHandle: "stale", tooBig: "fbig", failed: "failed"}
 
 const (
 	// maxObject bounds a cookie, handle or owner, and maxHostName a caller's name.
@@ -149,6 +151,11 @@ func (s *Server) ServeRPC(ctx context.Context, c *rpc.Call) error {
 	if !s.nlm.Has(c.Proc) {
 		return rpc.ErrProcUnavail
 	}
+	// Only these can ask for a retry. The others release locks, or their caller need not stay
+	// connected.
+	if c.Proc != procTest && c.Proc != procLock && c.Proc != procUnmonitoredLock {
+		ctx = contact.Detach(ctx)
+	}
 	op := s.nlm.Begin(ctx, c.Proc)
 	var st status
 	var cause error
@@ -194,6 +201,9 @@ func (s *Server) serve(op *observe.Op, c *rpc.Call, proc uint32) (status, error)
 	}
 	if err != nil {
 		st = statusOf(err)
+	}
+	if st == failed && (errors.Is(err, contact.ErrLost) || nfsstat.Of(err) == nfsstat.ErrDelay && op.Err() != nil) {
+		st = retryLater
 	}
 	if c.Reply.Uint32(uint32(st)); proc == procTest && st == denied {
 		putHolder(&c.Reply, holder)

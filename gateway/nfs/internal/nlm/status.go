@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/xdr"
@@ -34,7 +35,7 @@ func (s *Server) serveStatus(ctx context.Context, c *rpc.Call) error {
 	if !s.nsm.Has(c.Proc) {
 		return rpc.ErrProcUnavail
 	}
-	op := s.nsm.Begin(ctx, c.Proc)
+	op := s.nsm.Begin(contact.Detach(ctx), c.Proc) // A notification releases locks.
 	defer op.End("", nil)
 	switch c.Proc {
 	case procStat:

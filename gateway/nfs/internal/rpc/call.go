@@ -24,8 +24,8 @@ var (
 // Handler serves one version of a program.
 type Handler interface {
 	// ServeRPC decodes c.Args and appends the results to c.Reply. It runs concurrently with other
-	// calls of the same connection. ctx ends only when the server closes, so a lost connection
-	// never interrupts a change.
+	// calls of the same connection. ctx ends when the call is abandoned, as package contact defines
+	// it. Work that must finish needs contact.Detach.
 	//
 	// An error discards the results. xdr.ErrMalformed replies GARBAGE_ARGS, and any error other
 	// than ErrProcUnavail and ErrDrop replies SYSTEM_ERR.

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 )
 
 // readBufferBytes is the size of a connection's read buffer. Large payloads bypass it.
@@ -26,6 +28,7 @@ type Conn struct {
 	remote, local netip.AddrPort
 	ctx           context.Context // ends when the connection closes
 	cancel        context.CancelFunc
+	calls         *contact.Conn // the context of handlers
 
 	slots             share
 	requests, replies allocator
@@ -65,6 +68,7 @@ func newConn(s *Server, nc net.Conn) *Conn {
 		nextXID:  rand.Uint32(), pending: map[uint32]chan []byte{},
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.calls = s.cfg.Contact.Accept(s.ctx, c.closeSocket)
 	c.lastRecord.Store(s.ticks.Load())
 	return c
 }
@@ -82,8 +86,16 @@ func unmap(a netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(a.Addr()
 // Done returns a channel that is closed when the connection is.
 func (c *Conn) Done() <-chan struct{} { return c.ctx.Done() }
 
-// Close closes the connection. Calls that are being served continue, but their replies are lost.
+func (c *Conn) isClosed() bool { return c.ctx.Err() != nil }
+
+// Close closes the connection. The contexts of its calls end, and their replies are lost.
 func (c *Conn) Close() {
+	c.closeSocket()
+	c.calls.End()
+}
+
+// closeSocket makes readRecords return, after which the server calls Close.
+func (c *Conn) closeSocket() {
 	c.cancel()
 	_ = c.nc.Close() // It fails only if the connection is already closed.
 }

@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/xdr"
 )
@@ -55,7 +56,10 @@ type Config struct {
 	MaxCalls int
 	// StallTimeout is the time within which a peer must send or read a record that has begun.
 	StallTimeout time.Duration
-	Logger       *slog.Logger
+	// Contact, if set, ends the contexts of calls while the gateway cannot reach the cluster, and
+	// closes their connections afterwards.
+	Contact *contact.Monitor
+	Logger  *slog.Logger
 }
 
 // Stats is a snapshot of a server's load and of its counters.
@@ -304,16 +308,22 @@ func (s *Server) handle(c *Call) error {
 		c.put(known[0], known[len(known)-1])
 		return StatusError{Status: ProgMismatch}
 	}
-	err := h.ServeRPC(s.ctx, c)
+	ctx := s.ctx
+	if c.Conn != nil {
+		ctx = c.Conn.calls
+	}
+	err := h.ServeRPC(ctx, c)
 	switch {
 	case err == nil || errors.Is(err, ErrDrop):
+	case errors.Is(err, context.Canceled) && c.Conn != nil && c.Conn.isClosed():
+		return ErrDrop
 	case errors.Is(err, ErrProcUnavail):
 		c.fail(ProcUnavail)
 	case errors.Is(err, xdr.ErrMalformed):
 		c.fail(GarbageArgs)
 	default:
 		c.fail(SystemErr)
-		if s.ctx.Err() == nil {
+		if ctx.Err() == nil {
 			s.warn("RPC call failed", "peer", c.From, "program", c.Prog, "procedure", c.Proc, "error", err)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/versity/versitygw/s3response"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
 	"github.com/claudefs/claudefs/perm"
 	"github.com/claudefs/claudefs/vfs"
@@ -58,6 +59,7 @@ func (s *Store) Create(ctx context.Context, in *s3.CreateBucketInput, acl []byte
 	if err != nil {
 		return s.explainCreate(ctx, name, err)
 	}
+	ctx = contact.Detach(ctx) // A repeated request would find the bucket, and not store its settings.
 	if settings[grantsSetting] != nil && isClosed(&made.Attr) {
 		err = errClosed()
 	}
@@ -137,7 +139,7 @@ func (s *Store) Delete(ctx context.Context, name string, removeUploads func(cont
 		return err
 	}
 	if _, err = s.fs.Rmdir(ctx, b.Cred, s.fs.Root(), name); err == nil {
-		return removeUploads(ctx, b.Attr.Ino)
+		return removeUploads(contact.Detach(ctx), b.Attr.Ino)
 	}
 	if errors.Is(err, cfs.NotEmpty) { // The caller has the permission.
 		if err = b.RemoveEmptyTrees(ctx); err == nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/versity/versitygw/s3response"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/s3/internal/checksum"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
 	"github.com/claudefs/claudefs/gateway/s3/internal/uploads"
@@ -65,6 +66,7 @@ func (s *Store) CompleteMultipartUpload(ctx context.Context, in *s3.CompleteMult
 		}
 	}
 	if u != nil {
+		ctx = contact.Detach(ctx) // Parts that stayed would count against the quota.
 		if err := u.End(ctx); err != nil {
 			return out, "", err
 		}

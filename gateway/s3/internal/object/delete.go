@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
 )
 
@@ -39,8 +40,8 @@ func (s *Store) DeleteObject(ctx context.Context, in *s3.DeleteObjectInput) (*s3
 	if err != nil {
 		return nil, err
 	}
-	if path != nil {
-		s.warn("prune directories", path.PruneParents(ctx))
+	if path != nil { // A repeated request would find no object, and so prune nothing.
+		s.warn("prune directories", path.PruneParents(contact.Detach(ctx)))
 	}
 	return &s3.DeleteObjectOutput{}, nil
 }
@@ -61,8 +62,11 @@ func (s *Store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (o
 	for i, o := range objects {
 		g.Go(func() error {
 			if errs[i] = checkVersion(o.VersionId); errs[i] == nil {
-				paths[i], errs[i] = remove(ctx, b, aws.ToString(o.Key), deleteConditions{
-					IfMatch: o.ETag, IfMatchLastModTime: o.LastModifiedTime, IfMatchSize: o.Size,
+				errs[i] = commit(ctx, func(ctx context.Context) (err error) {
+					paths[i], err = remove(ctx, b, aws.ToString(o.Key), deleteConditions{
+						IfMatch: o.ETag, IfMatchLastModTime: o.LastModifiedTime, IfMatchSize: o.Size,
+					})
+					return err
 				})
 			}
 			return nil
@@ -83,7 +87,7 @@ func (s *Store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (o
 		}
 		out.Deleted = append(out.Deleted, types.DeletedObject{Key: o.Key, VersionId: o.VersionId})
 	}
-	s.warn("prune directories", pruneAll(ctx, paths))
+	s.warn("prune directories", pruneAll(contact.Detach(ctx), paths))
 	return out, nil
 }
 

@@ -3,8 +3,10 @@ package object
 import (
 	"context"
 	"maps"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
 )
 
@@ -13,6 +15,8 @@ func (s *Store) publishMarker(ctx context.Context, d destination, digest keyspac
 	if err := keyspace.CheckNewKey(d.key); err != nil {
 		return attr, err
 	}
+	ctx, cancel := contact.WithDeadline(ctx, time.Now())
+	defer cancel()
 	b := d.bucket
 	err = retry(ctx, b, func() error {
 		var flags uint32

@@ -13,6 +13,7 @@ import (
 	"github.com/versity/versitygw/s3response"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/s3/internal/checksum"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
 	"github.com/claudefs/claudefs/gateway/s3/internal/uploads"
@@ -200,10 +201,11 @@ func (s *Store) writePart(ctx context.Context, u *uploads.Upload, number int, si
 	c := min(creditFor(&old), credit(sizeBytes))
 	c.apply(f, uint64(sizeBytes))
 	digest, err := fill(f)
+	if err == nil {
+		err = f.Sync(ctx)
+	}
 	if err == nil && c > 0 {
-		if err = f.Sync(ctx); err == nil {
-			old, err = u.PartAttr(ctx, number)
-		}
+		old, err = u.PartAttr(ctx, number)
 	}
 	if err == nil {
 		err = c.confirm(ctx, s.cfg.FS, u.Dir(), &old)
@@ -211,7 +213,11 @@ func (s *Store) writePart(ctx context.Context, u *uploads.Upload, number int, si
 	if err != nil {
 		return part, err
 	}
-	return u.PublishPart(ctx, f, number, digest)
+	err = commit(ctx, func(ctx context.Context) (err error) {
+		part, err = u.PublishPart(ctx, f, number, digest)
+		return err
+	})
+	return part, err
 }
 
 // ListParts returns a page of an upload's parts.
@@ -260,7 +266,7 @@ func (s *Store) AbortMultipartUpload(ctx context.Context, in *s3.AbortMultipartU
 	if err := u.End(ctx); err != nil {
 		return err
 	}
-	s.warn("delete parts", u.Purge(ctx))
+	s.warn("delete parts", u.Purge(contact.Detach(ctx)))
 	return nil
 }
 

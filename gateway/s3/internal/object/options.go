@@ -10,6 +10,8 @@ type Options struct {
 	IfRange string
 	// Conditions apply to the destination of a copy, and to the key of a new multipart upload.
 	Conditions Conditions
+	// Received, if set, is called when the data of an upload has been read.
+	Received func()
 }
 
 type optionsKey struct{}

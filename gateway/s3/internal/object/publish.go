@@ -135,6 +135,11 @@ func (s *Store) publish(ctx context.Context, d destination, f *draft, digest *ke
 	if err := f.Sync(ctx); err != nil {
 		return err
 	}
+	return commit(ctx, func(ctx context.Context) error { return s.link(ctx, d, f, digest, m) })
+}
+
+// link is publish for a draft whose data is durable.
+func (s *Store) link(ctx context.Context, d destination, f *draft, digest *keyspace.Digest, m keyspace.Metadata) error {
 	release, err := s.publishing.acquire(ctx, d.bucket.Name+"/"+d.key)
 	if err != nil {
 		return err

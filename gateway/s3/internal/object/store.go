@@ -13,6 +13,7 @@ import (
 	"github.com/versity/versitygw/s3err"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
 	"github.com/claudefs/claudefs/gateway/s3/internal/uploads"
 	"github.com/claudefs/claudefs/internal/ctxtime"
@@ -120,6 +121,17 @@ func retry(ctx context.Context, b *keyspace.Bucket, attempt func() error) error 
 			return ctx.Err()
 		}
 	}
+}
+
+// commit runs the step that makes a change visible, unless its request is abandoned. The deadline
+// starts only now, so that storing the data may take any time while the client is connected.
+func commit(ctx context.Context, step func(context.Context) error) error {
+	ctx, cancel := contact.WithDeadline(ctx, time.Now())
+	defer cancel()
+	if err := contact.Check(ctx); err != nil {
+		return err
+	}
+	return step(ctx)
 }
 
 // warn logs the failure of a cleanup step, which does not change the outcome of its request.

@@ -164,6 +164,9 @@ func (s *Store) receive(ctx context.Context, p payload, h *hasher, dst *vfs.File
 			return err
 		})
 	})
+	if received := optionsOf(ctx).Received; received != nil && err == nil {
+		received()
+	}
 	// A form's file has its own terminator, and its length is only an estimate.
 	_, isForm := p.body.(utils.MpFileReader)
 	switch want := p.checksum; {

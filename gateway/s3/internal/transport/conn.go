@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"context"
 	"errors"
 	"io"
 	"log/slog"
@@ -8,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 )
 
 const (
@@ -24,6 +27,8 @@ type listener struct {
 	net.Listener
 	stallTimeout time.Duration
 	log          *slog.Logger
+	ctx          context.Context // see Config
+	contact      *contact.Monitor
 
 	mu    sync.Mutex
 	conns map[*conn]struct{}
@@ -56,6 +61,7 @@ func (l *listener) add(c *conn) bool {
 	if len(l.conns) == maxConnections {
 		return false
 	}
+	c.requests = l.contact.Accept(l.ctx, func() { _ = c.Conn.Close() }) // It may be closed already.
 	l.conns[c] = struct{}{}
 	l.open.Add(1)
 	return true
@@ -74,6 +80,11 @@ func (l *listener) abort() {
 type conn struct {
 	net.Conn
 	listener *listener
+	requests *contact.Conn
+	// Owned by the goroutine that serves the connection.
+	watch    hangUpWatch
+	lastRead time.Time
+
 	// hasDeadline is set while a caller's read deadline replaces the stall timeout.
 	hasDeadline atomic.Bool
 	// linger is set if the client may still be sending a body that will not be read.
@@ -83,6 +94,13 @@ type conn struct {
 
 // Read implements net.Conn.
 func (c *conn) Read(p []byte) (int, error) {
+	defer func() { c.lastRead = time.Now() }()
+	c.watch.stop(c)
+	if len(c.watch.ahead) > 0 {
+		n := copy(p, c.watch.ahead)
+		c.watch.ahead = c.watch.ahead[n:]
+		return n, nil
+	}
 	if !c.hasDeadline.Load() {
 		_ = c.Conn.SetReadDeadline(time.Now().Add(c.listener.stallTimeout)) // Read fails too.
 	}
@@ -103,6 +121,7 @@ func (c *conn) Write(p []byte) (written int, _ error) {
 
 // SetReadDeadline implements net.Conn.
 func (c *conn) SetReadDeadline(t time.Time) error {
+	c.watch.stop(c)
 	c.hasDeadline.Store(!t.IsZero())
 	return c.Conn.SetReadDeadline(t)
 }
@@ -113,6 +132,7 @@ func (c *conn) Close() error {
 	if c.closed.Swap(true) {
 		return nil
 	}
+	c.requests.End()
 	if tcp, ok := c.Conn.(*net.TCPConn); ok && c.linger.Load() && tcp.CloseWrite() == nil {
 		_ = tcp.SetReadDeadline(time.Now().Add(lingerTimeout))
 		_, _ = io.Copy(io.Discard, tcp)

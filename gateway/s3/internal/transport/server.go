@@ -13,6 +13,8 @@ import (
 	"github.com/valyala/fasthttp"
 	"github.com/versity/versitygw/s3api/utils"
 	"github.com/versity/versitygw/s3err"
+
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 )
 
 const (
@@ -33,7 +35,10 @@ type Config struct {
 	Domain string
 	// StallTimeout bounds the arrival of a request's headers, and every pause in a body.
 	StallTimeout time.Duration
-	Logger       *slog.Logger
+	// Context is the parent of the requests' contexts, and Contact, if set, ends them.
+	Context context.Context
+	Contact *contact.Monitor
+	Logger  *slog.Logger
 }
 
 // Server is a running HTTP server.
@@ -47,7 +52,10 @@ type Server struct {
 // Serve serves connections from l, which the Server closes.
 func Serve(l net.Listener, cfg Config) *Server {
 	s := &Server{cfg: cfg, served: make(chan struct{})}
-	s.listener = &listener{Listener: l, stallTimeout: cfg.StallTimeout, log: cfg.Logger, conns: map[*conn]struct{}{}}
+	s.listener = &listener{
+		Listener: l, stallTimeout: cfg.StallTimeout, log: cfg.Logger, ctx: cfg.Context, contact: cfg.Contact,
+		conns: map[*conn]struct{}{},
+	}
 	s.http = &fasthttp.Server{
 		Handler: s.handle, ErrorHandler: rejectMalformed, Name: "ClaudeFS", Logger: logger{cfg.Logger},
 		ReadBufferSize: maxHeaderBytes, WriteBufferSize: writeBufferBytes,
@@ -79,6 +87,8 @@ func (s *Server) handle(rc *fasthttp.RequestCtx) {
 		return
 	}
 	s.cfg.Handler(rc)
+	c := connOf(rc)
+	c.watch.stop(c)
 	if !b.finish(rc) {
 		closeAfterResponse(rc)
 	}
@@ -105,11 +115,7 @@ func reject(rc *fasthttp.RequestCtx, err s3err.S3Error) {
 // closeAfterResponse ends a connection on which a part of the request may be unread.
 func closeAfterResponse(rc *fasthttp.RequestCtx) {
 	rc.SetConnectionClose()
-	nc := rc.Conn()
-	if secure, ok := nc.(*tls.Conn); ok {
-		nc = secure.NetConn()
-	}
-	nc.(*conn).linger.Store(true)
+	connOf(rc).linger.Store(true)
 }
 
 // Connections returns the number of open connections.

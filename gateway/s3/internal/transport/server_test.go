@@ -42,7 +42,7 @@ func (l *failingOnce) Accept() (_ net.Conn, err error) {
 func serve(t *testing.T, stall time.Duration, handler fasthttp.RequestHandler) (*Server, net.Conn) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
-	s := Serve(&failingOnce{Listener: l}, Config{Handler: handler, StallTimeout: stall, Logger: slog.New(slog.DiscardHandler)})
+	s := Serve(&failingOnce{Listener: l}, Config{Handler: handler, Context: t.Context(), StallTimeout: stall, Logger: slog.New(slog.DiscardHandler)})
 	t.Cleanup(func() { s.Close(t.Context(), func() {}) })
 	c, err := net.Dial("tcp", l.Addr().String())
 	must(t, err)
@@ -116,4 +116,31 @@ func TestCloseWaitsForRequests(t *testing.T) {
 	<-s.served
 	io.WriteString(c, "cd\r\n0\r\n\r\n")
 	wantBody(t, bufio.NewReader(c), "abcd")
+}
+
+func TestWatchKeepsPipelinedRequestsAndNoticesHangUp(t *testing.T) {
+	t.Parallel()
+	watching, proceed := make(chan struct{}, 1), make(chan struct{})
+	_, c := serve(t, time.Hour, func(rc *fasthttp.RequestCtx) {
+		WatchHangUp(rc)
+		switch path := string(rc.Path()); path {
+		case "/first":
+			watching <- struct{}{}
+			<-proceed
+		case "/last":
+			<-Context(rc).Done()
+		}
+		rc.SetBody(rc.Path())
+	})
+	request := func(path string) { fmt.Fprintf(c, "DELETE %s HTTP/1.1\r\nHost: localhost\r\n\r\n", path) }
+	responses, long := bufio.NewReader(c), "/"+strings.Repeat("x", 2*maxReadAheadBytes)
+	request("/first")
+	<-watching
+	request(long)
+	close(proceed)
+	wantBody(t, responses, "/first")
+	wantBody(t, responses, long)
+	request("/last")
+	must(t, c.(*net.TCPConn).CloseWrite())
+	wantBody(t, responses, "/last")
 }
