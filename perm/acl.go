@@ -149,6 +149,27 @@ func (a ACL) Mode() uint32 {
 	return uint32(user.perm)<<6 | uint32(group.perm)<<3 | uint32(other.perm)
 }
 
+// PlainMode returns the widest permission bits with which a file that has no ACL, and the same
+// owner and group, admits no user whom the ACL refuses.
+func (a ACL) PlainMode() uint32 {
+	user, mask, other := a.classes()
+	if mask.perm == 0 { // Linux then ignores the named entries.
+		return a.Mode()
+	}
+	groupBits, otherBits := mask.perm, other.perm
+	for _, e := range a {
+		// A named user may or may not be in the file's group. A named group takes nothing from that
+		// group's members, because any matching group entry admits them.
+		if e.tag == aclUser || e.tag == aclGroupObj {
+			groupBits &= e.perm
+		}
+		if e.tag == aclUser || e.tag == aclGroup {
+			otherBits &= e.perm & mask.perm
+		}
+	}
+	return uint32(user.perm)<<6 | uint32(groupBits)<<3 | uint32(otherBits)
+}
+
 // Chmod updates the ACL in place for a new mode.
 func (a ACL) Chmod(mode uint32) {
 	user, group, other := a.classes()

@@ -81,3 +81,36 @@ func FuzzACL(f *testing.F) {
 		}
 	})
 }
+
+// The plain mode is the widest that admits no user whom the ACL refuses.
+func TestPlainMode(t *testing.T) {
+	const owner, named, group, namedGroup = 1, 2, 10, 11
+	var users []cfs.Cred
+	for _, uid := range []uint32{named, 3} {
+		for _, groups := range [][]uint32{nil, {group}, {namedGroup}, {group, namedGroup}} {
+			users = append(users, cfs.Cred{UID: uid, GID: 99, Groups: groups})
+		}
+	}
+	for n := range uint16(1 << 15) {
+		acl := ACL{
+			{aclUserObj, 6, aclNoID}, {aclUser, n & 7, named}, {aclGroupObj, n >> 3 & 7, aclNoID},
+			{aclGroup, n >> 6 & 7, namedGroup}, {aclMask, n >> 9 & 7, aclNoID}, {aclOther, n >> 12, aclNoID},
+		}
+		file := cfs.Attr{Mode: cfs.ModeRegular | acl.Mode(), UID: owner, GID: group}
+		want := uint32(0o677)
+		for _, user := range users {
+			for _, bit := range []uint32{Read, Write, Exec} {
+				switch {
+				case Allowed(user, &file, acl, bit):
+				case InGroup(user, group):
+					want &^= bit << 3
+				default:
+					want &^= bit
+				}
+			}
+		}
+		if got := acl.PlainMode(); got != want {
+			t.Fatalf("PlainMode of %v = %o, want %o", acl, got, want)
+		}
+	}
+}

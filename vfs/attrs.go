@@ -25,6 +25,20 @@ func (fs *FS) GetAttr(ctx context.Context, ino cfs.Ino) (cfs.Attr, error) {
 	return fs.export.callerAttr(a), nil
 }
 
+// PlainMode returns the mode to show for an inode over a protocol that has no ACLs. The group bits
+// of an inode with an ACL are its mask, so a program that gave them to a copy would open that to
+// the whole group. See [perm.ACL.PlainMode].
+func (fs *FS) PlainMode(ctx context.Context, a *cfs.Attr) (uint32, error) {
+	if a.Mode&0o070 == 0 || a.Mode&cfs.ModeType == cfs.ModeSymlink {
+		return a.Mode, nil
+	}
+	acl, err := fs.accessACL(ctx, a.Ino)
+	if acl == nil {
+		return a.Mode, err
+	}
+	return a.Mode & (acl.PlainMode() | ^uint32(0o077)), nil
+}
+
 // ChangeAttr returns a cache validator for an inode, such as the NFSv4 change attribute. It changes
 // with every write, even a buffered one, and with every change of the attributes or directory
 // entries. It does not change when buffered data is committed or the file is restriped, as

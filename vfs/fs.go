@@ -124,7 +124,12 @@ func (fs *FS) acl(ctx context.Context, cred cfs.Cred, a *cfs.Attr) (perm.ACL, er
 	if !perm.NeedsACL(cred, a) {
 		return nil, nil
 	}
-	value, err := fs.c.GetXattr(ctx, a.Ino, cfs.XattrACLAccess)
+	return fs.accessACL(ctx, a.Ino)
+}
+
+// accessACL returns the access ACL of an inode, or nil if it has none.
+func (fs *FS) accessACL(ctx context.Context, ino cfs.Ino) (perm.ACL, error) {
+	value, err := fs.c.GetXattr(ctx, ino, cfs.XattrACLAccess)
 	if errors.Is(err, cfs.NoAttr) {
 		return nil, nil
 	}
@@ -133,7 +138,7 @@ func (fs *FS) acl(ctx context.Context, cred cfs.Cred, a *cfs.Attr) (perm.ACL, er
 	}
 	acl, k := perm.ParseACL(value)
 	if k != cfs.KindOK {
-		return nil, cfs.Errorf("check permissions", cfs.Corrupt, "inode %d has an invalid ACL", uint64(a.Ino))
+		return nil, cfs.Errorf("check permissions", cfs.Corrupt, "inode %d has an invalid ACL", uint64(ino))
 	}
 	return acl, nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	nc "github.com/claudefs/claudefs/internal/verify/nfsclient"
+	"github.com/claudefs/claudefs/perm"
 	"github.com/claudefs/claudefs/vfs"
 )
 
@@ -175,4 +176,24 @@ func TestStartRejectsBadConfig(t *testing.T) {
 		change(&cfg)
 		wantErr(t, errOf(Start(t.Context(), cfg)), want)
 	}
+}
+
+func TestModeOfFileWithACLIsSafeToCopy(t *testing.T) {
+	g, ctx := start(t, Config{}), t.Context()
+	file := value(g.As(alice).Create(ctx, g.root, "f", nc.Mode(0o600), true))
+	acl := perm.UserACL(0o600, bob.UID, perm.Read|perm.Write).Encode()
+	must(t, env.Connect(t, client.Config{}).SetXattr(ctx, cfs.Cred{Enforce: true}, cfs.Ino(file.Attr.FileID), cfs.XattrACLAccess, acl, 0))
+
+	_, found, err := g.Lookup(ctx, g.root, "f")
+	must(t, err)
+	modes := map[string]uint32{"LOOKUP": found.Mode, "GETATTR": value(g.GetAttr(ctx, file.Handle)).Mode}
+	for _, e := range value(g.ReadDir(ctx, g.root, new(nc.Cursor), 4096, true)) {
+		if e.Name == "f" {
+			modes["READDIRPLUS"] = e.Attr.Mode
+		}
+	}
+	if want := map[string]uint32{"LOOKUP": 0o600, "GETATTR": 0o600, "READDIRPLUS": 0o600}; !reflect.DeepEqual(modes, want) {
+		t.Errorf("modes = %v, want %v", modes, want)
+	}
+	value(g.As(bob).Write(ctx, file.Handle, []byte("x"), 0, nc.FileSync))
 }

@@ -10,10 +10,10 @@ import (
 
 func (r *request) getAttr() error {
 	_, a, err := r.resolveAttr(r.handle())
-	if err == nil {
-		r.putAttr(&a)
+	if err != nil {
+		return err
 	}
-	return err
+	return r.putAttr(&a)
 }
 
 func (r *request) setAttr() error {

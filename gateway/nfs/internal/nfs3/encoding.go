@@ -32,11 +32,15 @@ func wireTime(ns int64) uint64 {
 	return uint64(ns/nsPerSecond)<<32 | uint64(ns%nsPerSecond)
 }
 
-// putAttr writes an fattr3.
-func (r *request) putAttr(a *cfs.Attr) {
+// putAttr writes an fattr3, unless it fails.
+func (r *request) putAttr(a *cfs.Attr) error {
+	mode, err := r.objects[0].FS.PlainMode(r.ctx, a)
+	if err != nil {
+		return err
+	}
 	w := r.reply
 	w.Uint32(uint32(slices.Index(fileTypes, a.Mode&cfs.ModeType)))
-	w.Uint32(a.Mode & cfs.ModePerm)
+	w.Uint32(mode & cfs.ModePerm)
 	w.Uint32(a.Nlink)
 	w.Uint32(a.UID)
 	w.Uint32(a.GID)
@@ -49,13 +53,14 @@ func (r *request) putAttr(a *cfs.Attr) {
 	w.Uint64(wireTime(a.AtimeNS))
 	w.Uint64(wireTime(a.MtimeNS))
 	w.Uint64(wireTime(a.CtimeNS))
+	return nil
 }
 
 // putPostOp writes a post_op_attr, which is empty if a is zero.
 func (r *request) putPostOp(a *cfs.Attr) {
-	r.reply.Bool(a.Ino != 0)
-	if a.Ino != 0 {
-		r.putAttr(a)
+	presentAt := r.reply.Placeholder()
+	if a.Ino != 0 && r.putAttr(a) == nil { // The attributes are optional.
+		r.reply.SetUint32(presentAt, 1)
 	}
 }
 

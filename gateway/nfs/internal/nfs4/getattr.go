@@ -64,9 +64,18 @@ func (c *compound) supportedAttrs() proto.Bitmap {
 // attrSource is what the attributes of a file are taken from.
 type attrSource struct {
 	cfs.Attr
-	c     *compound
-	file  filehandle
-	space cfs.Statfs
+	c         *compound
+	file      filehandle
+	space     cfs.Statfs
+	shownMode uint32 // set by loadMode
+}
+
+// loadMode finds the mode that clients see, if it is wanted.
+func (s *attrSource) loadMode(ctx context.Context, want proto.Bitmap) (err error) {
+	if s.shownMode = s.Mode; want.Has(proto.AttrMode) && s.file.pseudo == nil {
+		s.shownMode, err = s.file.FS.PlainMode(ctx, &s.Attr)
+	}
+	return err
 }
 
 func (s *attrSource) freeInodes() uint64 { return s.space.FreeInodes(maxInodes - s.space.Inodes) }
@@ -106,7 +115,7 @@ var attrEncoders = [...]attrEncoder{
 	proto.AttrMaxName:           constant32(cfs.MaxName),
 	proto.AttrMaxRead:           constant64(maxIOBytes),
 	proto.AttrMaxWrite:          constant64(maxIOBytes),
-	proto.AttrMode:              func(w *xdr.Writer, s *attrSource) { w.Uint32(s.Mode & cfs.ModePerm) },
+	proto.AttrMode:              func(w *xdr.Writer, s *attrSource) { w.Uint32(s.shownMode & cfs.ModePerm) },
 	proto.AttrNoTrunc:           constant32(1),
 	proto.AttrNumLinks:          func(w *xdr.Writer, s *attrSource) { w.Uint32(s.Nlink) },
 	proto.AttrOwner:             func(w *xdr.Writer, s *attrSource) { writeID(w, s.UID) },
@@ -192,6 +201,9 @@ func (c *compound) sourceOf(ctx context.Context, want proto.Bitmap) (*attrSource
 	}
 	a, st := c.attrOf(ctx, &c.current)
 	s := &attrSource{Attr: a, c: c, file: c.current}
+	if st == nfsstat.OK {
+		st = c.status(s.loadMode(ctx, want))
+	}
 	if st == nfsstat.OK && !want.And(c.attrs.space).Empty() {
 		ino := c.current.Ino
 		if c.current.pseudo != nil { // It has no volume, and shows the space of the root.

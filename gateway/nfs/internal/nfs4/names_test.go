@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/internal/xdr"
+	"github.com/claudefs/claudefs/perm"
 )
 
 func TestDefaultACLOverridesUmask(t *testing.T) {
@@ -101,5 +102,20 @@ func testChangeInfo(t *testing.T) {
 	}
 	if overlaps == 0 {
 		t.Error("no changes overlapped")
+	}
+}
+
+func TestModeOfFileWithACLIsSafeToCopy(t *testing.T) {
+	s := start(t, options{})
+	c, root := s.mount("a")
+	f := c.create(root, "f")
+	acl := perm.UserACL(0o600, 1001, perm.Read|perm.Write).Encode()
+	must(t, s.cluster.SetXattr(t.Context(), cfs.Cred{}, c.ino(f.handle), cfs.XattrACLAccess, acl, 0))
+	var mode, listed uint32
+	c.ok(f.put(), getAttr(proto.AttrMode, &mode))
+	c.ok(putFH(root), newOp(proto.OpReadDir, uint64(0), uint64(0), 4096, 4096, proto.BitmapOf(proto.AttrMode)).
+		into(8+4+8, new(string), new(proto.Bitmap), 4, &listed, 8))
+	if mode != 0o600 || listed != 0o600 {
+		t.Errorf("GETATTR shows mode %o and READDIR %o, want 600", mode, listed)
 	}
 }

@@ -101,7 +101,15 @@ func (l *listing) list(ctx context.Context, cookie uint64) nfsstat.Status {
 				return c.status(err)
 			}
 		}
-		if l.file = c.reach(dir.Export, l.Ino, l.Mode); !l.add(e.Name, want) {
+		l.file = c.reach(dir.Export, l.Ino, l.Mode)
+		switch err := l.loadMode(ctx, want); cfs.KindOf(err) {
+		case cfs.KindOK:
+		case cfs.NotFound, cfs.Stale:
+			continue
+		default:
+			return c.status(err)
+		}
+		if !l.add(e.Name, want) {
 			break
 		}
 	}
@@ -115,6 +123,9 @@ func (l *listing) listPseudo(ctx context.Context, cookie uint64) (st nfsstat.Sta
 		}
 		if l.file, st = l.c.enter(ctx, d); st == nfsstat.OK {
 			l.Attr, st = l.c.attrOf(ctx, &l.file)
+		}
+		if st == nfsstat.OK {
+			st = l.c.status(l.loadMode(ctx, l.want))
 		}
 		switch {
 		case st == nfsstat.ErrNoEnt || st == nfsstat.ErrStale: // It is hidden or has been removed.
