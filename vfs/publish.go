@@ -27,8 +27,29 @@ func (fs *FS) CreateTemp(ctx context.Context, cred cfs.Cred, dir cfs.Ino, mode u
 	if err = cmp.Or(fs.checkWritable(op, dir), err); err != nil {
 		return nil, err
 	}
+	return fs.createTemp(ctx, cred, cred, dir, perm.CreateMode(cred, &d.Attr, cfs.ModeRegular|mode&cfs.ModePerm))
+}
+
+// CreateTempFor is like CreateTemp with mode 0600, but the file belongs to another user and group,
+// whose quotas apply to it. They need no access to dir. The caller must be user 0, and the IDs are
+// not mapped.
+func (fs *FS) CreateTempFor(ctx context.Context, cred cfs.Cred, dir cfs.Ino, uid, gid uint32) (*File, error) {
+	const op = "create"
+	cred = fs.begin(cred)
+	if cred.UID != 0 {
+		return nil, fail(op, cfs.Permission)
+	}
+	_, err := fs.openDir(ctx, op, cred, dir, perm.Write|perm.Exec)
+	if err = cmp.Or(fs.checkWritable(op, dir), err); err != nil {
+		return nil, err
+	}
+	// Without Enforce, the state machine does not check the owner's permissions.
+	return fs.createTemp(ctx, cred, cfs.Cred{UID: uid, GID: gid}, dir, cfs.ModeRegular|0o600)
+}
+
+func (fs *FS) createTemp(ctx context.Context, cred, owner cfs.Cred, dir cfs.Ino, mode uint32) (*File, error) {
 	start := time.Now()
-	file, a, err := fs.c.Tmpfile(ctx, cred, dir, perm.CreateMode(cred, &d.Attr, cfs.ModeRegular|mode&cfs.ModePerm), false, os.O_RDWR)
+	file, a, err := fs.c.Tmpfile(ctx, owner, dir, mode, false, os.O_RDWR)
 	if err != nil {
 		return nil, err
 	}

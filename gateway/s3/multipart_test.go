@@ -189,7 +189,7 @@ func TestCompletionOfManyPartsMovesNoData(t *testing.T) {
 		d := keyspace.Digest{SizeBytes: minPartBytes, ETag: md5ETag(mark(i)), DefaultChecksum: checksumOf("CRC64NVME", "").Value}
 		parts[i] = types.CompletedPart{PartNumber: new(int32(i + 1)), ETag: &d.ETag}
 		group.Go(func() error {
-			f, err := stored.CreatePart(ctx)
+			f, err := stored.CreatePart(ctx, uploads.Owner{})
 			if err != nil {
 				return err
 			}

@@ -162,3 +162,56 @@ func TestSnapshotsAreHidden(t *testing.T) {
 	}
 	must(t, errOf(g.stat(b+"/.snapshots/s/key")))
 }
+
+func TestUploadsObeyOwnerQuotas(t *testing.T) {
+	data := noise(1, 600<<10)
+	for _, tc := range []struct {
+		name, volume string
+		kind         cfs.OwnerKind
+		setgid       bool
+	}{
+		{"user", "/bucket", cfs.OwnerUser, false},
+		{"user of the whole export", "", cfs.OwnerUser, false},
+		{"group", "/bucket", cfs.OwnerGroup, false},
+		{"group of the directory", "/bucket", cfs.OwnerGroup, true},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			g, ctx, b := start(t, Config{}), t.Context(), "bucket"
+			limited, other, dir := g.as(7, 7), g.as(8, 8), g.server.cfg.Root+tc.volume
+			g.mkdirAll(b + "/dir")
+			g.chmod(b+"/dir", 0, 0, 0o777)
+			if tc.setgid {
+				g.chmod(b+"/dir", 0, 7, 0o2777)
+				limited = other
+			}
+			value(g.admin.CreateVolume(ctx, dir, cfs.Quota{}, admin.Options{}))
+			quota := cfs.OwnerQuota{Kind: tc.kind, ID: 7, Quota: cfs.Quota{Bytes: 1 << 20}}
+			must(t, g.admin.SetOwnerQuota(ctx, dir, quota, admin.Options{Wait: true}))
+
+			fits, exceeds := limited.startUpload(b, "dir/fits"), limited.startUpload(b, "dir/exceeds")
+			part := fits.part(limited, 1, data)
+			wantCode(t, errOf(exceeds.tryPart(limited, 1, data)), "QuotaExceeded")
+			value(limited.CompleteMultipartUpload(ctx, fits.completion(part)))
+			wantCode(t, errOf(exceeds.tryPart(limited, 1, data)), "QuotaExceeded")
+			if !tc.setgid {
+				part = exceeds.part(other, 1, data)
+				wantCode(t, errOf(limited.CompleteMultipartUpload(ctx, exceeds.completion(part))), "QuotaExceeded")
+			}
+			wantKeys(t, "keys", listAll(b, listQuery{pageSize: 9}, g), "dir/fits")
+		})
+	}
+}
+
+func TestCompletionObeysUserQuotaOfInnerVolume(t *testing.T) {
+	g, ctx, b := start(t, Config{}), t.Context(), "bucket"
+	user, inner := g.as(7, 7), g.server.cfg.Root+"/bucket/inner"
+	g.mkdirAll(b + "/inner")
+	g.chmod(b+"/inner", 0, 0, 0o777)
+	value(g.admin.CreateVolume(ctx, inner, cfs.Quota{}, admin.Options{}))
+	quota := cfs.OwnerQuota{Kind: cfs.OwnerUser, ID: 7, Quota: cfs.Quota{Bytes: 1 << 20}}
+	must(t, g.admin.SetOwnerQuota(ctx, inner, quota, admin.Options{Wait: true}))
+	for i, want := range []string{"", "QuotaExceeded"} {
+		u := user.startUpload(b, fmt.Sprint("inner/", i))
+		wantCode(t, errOf(user.CompleteMultipartUpload(ctx, u.completion(u.part(user, 1, noise(1, 600<<10))))), want)
+	}
+}

@@ -136,7 +136,7 @@ func (s *Store) complete(ctx context.Context, b *keyspace.Bucket, u *uploads.Upl
 		err = checkMayComplete(ctx, b, u, &attr)
 	}
 	if err == nil {
-		err = s.exemptCompletion(ctx, b, u, f, &attr, digest.SizeBytes)
+		err = s.exemptCompletion(ctx, b, u, f, &attr, parts)
 	}
 	if err != nil {
 		return digest, err

@@ -66,12 +66,13 @@ func (s *Store) openUpload(ctx context.Context, b *keyspace.Bucket, key, id *str
 	return u, nil
 }
 
-func (s *Store) openBucketAndUpload(ctx context.Context, bucket, key, id *string) (*uploads.Upload, error) {
+func (s *Store) openBucketAndUpload(ctx context.Context, bucket, key, id *string) (*keyspace.Bucket, *uploads.Upload, error) {
 	b, err := s.openBucket(ctx, bucket, nil)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return s.openUpload(ctx, b, key, id)
+	u, err := s.openUpload(ctx, b, key, id)
+	return b, u, err
 }
 
 // CreateMultipartUpload starts an upload.
@@ -121,7 +122,7 @@ func partDigest(u *uploads.Upload, h *hasher, a checksum.Algorithm) keyspace.Dig
 
 // UploadPart stores a part, which is durable when UploadPart returns.
 func (s *Store) UploadPart(ctx context.Context, in *s3.UploadPartInput) (*s3.UploadPartOutput, error) {
-	u, err := s.openBucketAndUpload(ctx, in.Bucket, in.Key, in.UploadId)
+	b, u, err := s.openBucketAndUpload(ctx, in.Bucket, in.Key, in.UploadId)
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +132,7 @@ func (s *Store) UploadPart(ctx context.Context, in *s3.UploadPartInput) (*s3.Upl
 		return nil, s3err.GetChecksumTypeMismatchErr(u.Algorithm, cmp.Or(a, "null"))
 	}
 	a = cmp.Or(a, u.Algorithm)
-	part, err := s.writePart(ctx, u, int(aws.ToInt32(in.PartNumber)), p.sizeBytes, func(f *vfs.File) (keyspace.Digest, error) {
+	part, err := s.writePart(ctx, b, u, int(aws.ToInt32(in.PartNumber)), p.sizeBytes, func(f *vfs.File) (keyspace.Digest, error) {
 		h := partHasher(u, a)
 		err := s.receive(ctx, p, h, f)
 		return partDigest(u, h, a), err
@@ -147,7 +148,7 @@ func (s *Store) UploadPart(ctx context.Context, in *s3.UploadPartInput) (*s3.Upl
 // UploadPartCopy makes a range of an object a part. The data is shared, but it is read once for the
 // part's ETag and checksum.
 func (s *Store) UploadPartCopy(ctx context.Context, in *s3.UploadPartCopyInput) (out s3response.CopyPartResult, err error) {
-	u, err := s.openBucketAndUpload(ctx, in.Bucket, in.Key, in.UploadId)
+	b, u, err := s.openBucketAndUpload(ctx, in.Bucket, in.Key, in.UploadId)
 	if err != nil {
 		return out, err
 	}
@@ -168,7 +169,7 @@ func (s *Store) UploadPartCopy(ctx context.Context, in *s3.UploadPartCopyInput) 
 		if n = min(n, src.Size()-off); n > maxPartBytes {
 			return s3err.GetCopySourceObjectTooLargeErr(maxPartBytes)
 		}
-		part, err := s.copyPart(ctx, src, off, n, u, int(aws.ToInt32(in.PartNumber)))
+		part, err := s.copyPart(ctx, src, off, n, b, u, int(aws.ToInt32(in.PartNumber)))
 		out = s3response.CopyPartResult{ETag: &part.Digest.ETag, LastModified: part.ModTime}
 		part.Digest.Checksum.SetField(&out)
 		return orNoSuchUpload(err, u.ID)
@@ -176,8 +177,8 @@ func (s *Store) UploadPartCopy(ctx context.Context, in *s3.UploadPartCopyInput) 
 	return out, err
 }
 
-func (s *Store) copyPart(ctx context.Context, src *source, off, n int64, u *uploads.Upload, number int) (uploads.Part, error) {
-	return s.writePart(ctx, u, number, n, func(f *vfs.File) (keyspace.Digest, error) {
+func (s *Store) copyPart(ctx context.Context, src *source, off, n int64, b *keyspace.Bucket, u *uploads.Upload, number int) (uploads.Part, error) {
+	return s.writePart(ctx, b, u, number, n, func(f *vfs.File) (keyspace.Digest, error) {
 		h := partHasher(u, u.Algorithm)
 		err := s.copyData(ctx, src, f, uint64(off), uint64(n))
 		if err == nil {
@@ -188,12 +189,12 @@ func (s *Store) copyPart(ctx context.Context, src *source, off, n int64, u *uplo
 }
 
 // writePart stores a part of sizeBytes, which fill writes.
-func (s *Store) writePart(ctx context.Context, u *uploads.Upload, number int, sizeBytes int64, fill func(*vfs.File) (keyspace.Digest, error)) (part uploads.Part, _ error) {
+func (s *Store) writePart(ctx context.Context, b *keyspace.Bucket, u *uploads.Upload, number int, sizeBytes int64, fill func(*vfs.File) (keyspace.Digest, error)) (part uploads.Part, _ error) {
 	old, err := u.PartAttr(ctx, number)
 	if err != nil && !keyspace.IsMissing(err) {
 		return part, err
 	}
-	f, err := u.CreatePart(replacing(ctx, &old))
+	f, err := u.CreatePart(replacing(ctx, &old), futureOwner(ctx, b, u.Key))
 	if err != nil {
 		return part, err
 	}
@@ -222,7 +223,7 @@ func (s *Store) writePart(ctx context.Context, u *uploads.Upload, number int, si
 
 // ListParts returns a page of an upload's parts.
 func (s *Store) ListParts(ctx context.Context, in *s3.ListPartsInput) (out s3response.ListPartsResult, err error) {
-	u, err := s.openBucketAndUpload(ctx, in.Bucket, in.Key, in.UploadId)
+	_, u, err := s.openBucketAndUpload(ctx, in.Bucket, in.Key, in.UploadId)
 	if err != nil {
 		return out, err
 	}
@@ -256,7 +257,7 @@ func (s *Store) owner(ctx context.Context, u *uploads.Upload) s3response.Owner {
 
 // AbortMultipartUpload ends an upload and deletes its parts.
 func (s *Store) AbortMultipartUpload(ctx context.Context, in *s3.AbortMultipartUploadInput) error {
-	u, err := s.openBucketAndUpload(ctx, in.Bucket, in.Key, in.UploadId)
+	_, u, err := s.openBucketAndUpload(ctx, in.Bucket, in.Key, in.UploadId)
 	if err != nil {
 		return err
 	}

@@ -68,9 +68,29 @@ func completing(ctx context.Context, b *keyspace.Bucket, key string, parts int) 
 	return client.WithInodeExemption(ctx), nil
 }
 
+// futureOwner returns the owner that a new object of the caller would have.
+func futureOwner(ctx context.Context, b *keyspace.Bucket, key string) uploads.Owner {
+	o := uploads.Owner{UID: b.Cred.UID, GID: b.Cred.GID}
+	// After an error the group may be wrong. The completion then checks the right one's quota.
+	if path, err := b.Walk(ctx, key); err == nil {
+		if dir, err := b.FS.GetAttr(ctx, path.Dir()); err == nil && dir.Mode&cfs.ModeSetgid != 0 {
+			o.GID = dir.GID
+		}
+	}
+	return o
+}
+
 // exemptCompletion keeps the quotas that count an upload's parts from refusing its object, since
 // the parts are about to go. a holds the attributes of the empty draft f.
-func (s *Store) exemptCompletion(ctx context.Context, b *keyspace.Bucket, u *uploads.Upload, f *draft, a *cfs.Attr, sizeBytes uint64) error {
+func (s *Store) exemptCompletion(ctx context.Context, b *keyspace.Bucket, u *uploads.Upload, f *draft, a *cfs.Attr, parts []uploads.Part) error {
+	owner := uploads.Owner{UID: a.UID, GID: a.GID}
+	var sizeBytes, foreignBytes uint64
+	for _, p := range parts {
+		sizeBytes += p.Digest.SizeBytes
+		if p.Owner != owner { // The quotas of the object's owner have not admitted it yet.
+			foreignBytes += p.Digest.SizeBytes
+		}
+	}
 	if a.Volume != u.Volume {
 		if f.credit > 0 && uint64(f.credit) >= sizeBytes {
 			return nil
@@ -81,7 +101,7 @@ func (s *Store) exemptCompletion(ctx context.Context, b *keyspace.Bucket, u *upl
 			return err
 		}
 		acl.Chmod(a.Mode)
-		beside, err := u.CreatePart(ctx)
+		beside, err := u.CreatePart(ctx, owner)
 		if errors.Is(err, cfs.QuotaExceeded) { // No inode is left, but the bytes may fit twice.
 			return nil
 		} else if err != nil {
@@ -91,7 +111,7 @@ func (s *Store) exemptCompletion(ctx context.Context, b *keyspace.Bucket, u *upl
 		f.File = beside
 		f.permissions = cmp.Or(f.permissions, &vfs.Permissions{UID: a.UID, GID: a.GID, ACL: acl})
 	}
-	f.credit = 0
-	f.ExemptFromQuota(0)
+	f.credit = min(f.credit, credit(foreignBytes))
+	f.ExemptFromQuota(foreignBytes - uint64(f.credit))
 	return nil
 }

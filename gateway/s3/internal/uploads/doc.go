@@ -10,5 +10,6 @@
 // A bucket that is a volume has the same tree in its own directory, under the reserved name
 // keyspace.UploadsDirName, so that the parts count against its quota. Each such tree is an area.
 //
-// Everything here belongs to user 0 and is hidden from other users. The caller checks permissions.
+// The directories belong to user 0, and hide everything here from other users. A part belongs to
+// its sender, so that it counts against that user's quotas. The caller checks permissions.
 package uploads

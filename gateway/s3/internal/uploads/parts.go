@@ -15,11 +15,15 @@ import (
 	"github.com/claudefs/claudefs/vfs"
 )
 
+// Owner is the user and the group whose quotas count a file.
+type Owner struct{ UID, GID uint32 }
+
 // Part is one version of an uploaded part.
 type Part struct {
 	Number  int
 	ModTime time.Time
 	Digest  keyspace.Digest // zero if the file has been changed by other means
+	Owner   Owner
 
 	ino cfs.Ino
 }
@@ -28,8 +32,8 @@ type Part struct {
 func partName(number int) string { return fmt.Sprintf("%05d", number) }
 
 // CreatePart returns a temporary file for PublishPart. The caller closes it.
-func (u *Upload) CreatePart(ctx context.Context) (*vfs.File, error) {
-	return u.fs.CreateTemp(ctx, root(), u.dir, 0o600)
+func (u *Upload) CreatePart(ctx context.Context, o Owner) (*vfs.File, error) {
+	return u.fs.CreateTempFor(ctx, root(), u.dir, o.UID, o.GID)
 }
 
 // PartAttr returns the attributes of a part's file.
@@ -40,7 +44,7 @@ func (u *Upload) PartAttr(ctx context.Context, number int) (cfs.Attr, error) {
 // PublishPart makes a file from CreatePart durable and replaces any part with the same number.
 func (u *Upload) PublishPart(ctx context.Context, f *vfs.File, number int, d keyspace.Digest) (Part, error) {
 	attr, err := f.Publish(ctx, root(), u.dir, partName(number), vfs.PublishOptions{Digest: d.Encode()})
-	return Part{number, time.Unix(0, attr.MtimeNS).UTC(), d, attr.Ino}, err
+	return Part{number, time.Unix(0, attr.MtimeNS).UTC(), d, Owner{attr.UID, attr.GID}, attr.Ino}, err
 }
 
 // Parts returns the first limit parts with numbers above after.
@@ -74,7 +78,7 @@ func (u *Upload) loadPart(ctx context.Context, p *Part) error {
 			stored, err = u.fs.Digest(ctx, p.ino)
 		}
 		if err == nil || errors.Is(err, cfs.NoAttr) {
-			p.ModTime = time.Unix(0, attr.MtimeNS).UTC()
+			p.ModTime, p.Owner = time.Unix(0, attr.MtimeNS).UTC(), Owner{attr.UID, attr.GID}
 			p.Digest, _ = keyspace.ParseDigest(stored)
 			return nil
 		}
@@ -107,7 +111,7 @@ func (u *Upload) Concatenate(ctx context.Context, dst *vfs.File, parts []Part) (
 	for i := range runs {
 		g.Go(func() (err error) {
 			r := &runs[i]
-			if r.file, err = u.CreatePart(ctx); err == nil {
+			if r.file, err = u.CreatePart(ctx, Owner{}); err == nil {
 				r.file.ExemptFromQuota(0)
 				r.sizeBytes, err = u.copyParts(ctx, r.file, parts[i*len(parts)/len(runs):(i+1)*len(parts)/len(runs)])
 			}
