@@ -76,7 +76,7 @@ func newRoot() *cobra.Command {
 	fl.StringVar(&f.advertise, "advertise", "", "host that \"cfs admin status\" shows (default: the listen address, or the one that reaches the cluster)")
 	fl.StringVar(&f.certFile, "tls-cert", "", "PEM file with the certificate chain for HTTPS (default: serve HTTP)")
 	fl.StringVar(&f.keyFile, "tls-key", "", "PEM file with the private key of --tls-cert")
-	fl.StringVar(&f.cfg.Region, "region", s3.DefaultRegion, "region for which clients sign requests")
+	fl.StringVar(&f.cfg.Region, "region", "", "accept only requests that are signed for this region (default: any)")
 	fl.StringVar(&f.cfg.Domain, "domain", "", "also accept requests that name their bucket in the host, as BUCKET.DOMAIN")
 	fl.StringVar(&f.umask, "umask", "022", "permission bits, in octal, that new files and directories lack")
 	fl.BoolVar(&f.cfg.ReadOnly, "read-only", false, "reject every change")
@@ -94,7 +94,7 @@ func (f *flags) complete() (err error) {
 		return cli.Usage("--umask", "invalid value %q: want an octal number from 000 to 777", f.umask)
 	case !strings.HasPrefix(cfg.Root, "/"):
 		return cli.Usage("--export", "invalid path %q: must start with /", cfg.Root)
-	case cfg.Region == "" || strings.ContainsAny(cfg.Region, "/, "):
+	case strings.ContainsAny(cfg.Region, "/, "):
 		return cli.Usage("--region", "invalid name %q: want one such as %s", cfg.Region, s3.DefaultRegion)
 	case strings.ContainsAny(cfg.Domain, "/:* ") || strings.HasPrefix(cfg.Domain, "."):
 		return cli.Usage("--domain", "invalid name %q: want a host name such as s3.example.com", cfg.Domain)

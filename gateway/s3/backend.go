@@ -7,6 +7,7 @@ import (
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	vgwbackend "github.com/versity/versitygw/backend"
+	"github.com/versity/versitygw/s3api/utils"
 	"github.com/versity/versitygw/s3err"
 	"github.com/versity/versitygw/s3response"
 
@@ -45,7 +46,8 @@ func asksFor(ctx context.Context, subresource string) bool {
 
 func (b *backend) ListBuckets(ctx context.Context, in s3response.ListBucketsInput) (s3response.ListAllMyBucketsResult, error) {
 	out, err := call(ctx, in, b.buckets.List)
-	if region := string(httpOf(ctx).QueryArgs().Peek("bucket-region")); region != "" && region != requestOf(httpOf(ctx)).server.cfg.Region {
+	rc := httpOf(ctx)
+	if region := string(rc.QueryArgs().Peek("bucket-region")); region != "" && region != rc.UserValue(string(utils.ContextKeyRegion)) {
 		out.Buckets.Bucket, out.ContinuationToken = nil, ""
 	}
 	return out, err

@@ -34,7 +34,8 @@ type Config struct {
 	Listener net.Listener
 	// TLS, if set, makes the gateway serve HTTPS instead of HTTP.
 	TLS *tls.Config
-	// Region is the region for which clients sign requests. Empty means DefaultRegion.
+	// Region, if set, is the only region for which clients may sign requests. Otherwise each request
+	// is served in the region that it names, or in DefaultRegion.
 	Region string
 	// Domain, if set, also accepts requests that name their bucket in the host, as BUCKET.Domain.
 	Domain string

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/valyala/fasthttp"
 	"github.com/versity/versitygw/s3api"
 	"github.com/versity/versitygw/s3api/middlewares"
 	"golang.org/x/sync/singleflight"
@@ -67,7 +68,6 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.UploadExpiry = cmp.Or(cfg.UploadExpiry, DefaultUploadExpiry)
-	cfg.Region = cmp.Or(cfg.Region, DefaultRegion)
 	cfg.MaxRequests = cmp.Or(cfg.MaxRequests, DefaultMaxRequests)
 	s := &Server{cfg: cfg, observer: newObserver(cfg.Logger)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -92,7 +92,8 @@ func (s *Server) openRoot(ctx context.Context) (err error) {
 	return err
 }
 
-func (s *Server) serve(ctx context.Context) error {
+// newRouter returns a handler for the requests that are signed for a region.
+func (s *Server) newRouter(region string) (fasthttp.RequestHandler, error) {
 	options := []s3api.Option{
 		s3api.WithQuiet(), s3api.WithHostStyle(s.cfg.Domain),
 		s3api.WithMiddleware("/", s.health), s3api.WithMiddleware("/", s.admit),
@@ -104,13 +105,25 @@ func (s *Server) serve(ctx context.Context) error {
 	// versitygw requires a root account. Its secret is never revealed, and request.authenticate
 	// would reject it as well.
 	root := middlewares.RootUserConfig{Access: rand.Text(), Secret: rand.Text()}
-	api, err := s3api.New(s.backend, root, s.cfg.Region, s.keys, nil, nil, nil, s.observer, options...)
+	api, err := s3api.New(s.backend, root, region, s.keys, nil, nil, nil, s.observer, options...)
 	if err != nil {
-		return cfs.E(startOp, cfs.Invalid, err)
+		return nil, cfs.E(startOp, cfs.Invalid, err)
 	}
 	router, err := routerOf(api)
 	if err != nil {
+		return nil, err
+	}
+	return router.Handler(), nil
+}
+
+func (s *Server) serve(ctx context.Context) error {
+	handler, err := s.newRouter(cmp.Or(s.cfg.Region, DefaultRegion))
+	if err != nil {
 		return err
+	}
+	if s.cfg.Region == "" {
+		regions := &anyRegion{newRouter: s.newRouter, fallback: handler, log: s.cfg.Logger, routers: map[string]fasthttp.RequestHandler{}}
+		handler = regions.handle
 	}
 	listener := s.cfg.Listener
 	if listener == nil {
@@ -121,7 +134,7 @@ func (s *Server) serve(ctx context.Context) error {
 	}
 	s.addr = listener.Addr()
 	s.http = transport.Serve(listener, transport.Config{
-		TLS: s.cfg.TLS, Handler: router.Handler(), Domain: s.cfg.Domain, StallTimeout: stallTimeout,
+		TLS: s.cfg.TLS, Handler: handler, Domain: s.cfg.Domain, StallTimeout: stallTimeout,
 		Context: s.ctx, Contact: s.contact, Logger: s.cfg.Logger,
 	})
 	return nil
