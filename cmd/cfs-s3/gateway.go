@@ -18,14 +18,13 @@ import (
 	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
 	"github.com/claudefs/claudefs/gateway/s3"
 	"github.com/claudefs/claudefs/internal/hostport"
+	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/pki"
 )
 
 const (
 	protocol    = "s3"
 	defaultPort = 9000
-	// requestBytes is the memory that a request in flight is expected to take for its buffers.
-	requestBytes = 2 << 20
 	// maxRequests bounds --max-requests. The gateway accepts no more connections.
 	maxRequests = 8192
 	// minUploadExpiry keeps a typing mistake from removing uploads that are in progress.
@@ -47,6 +46,7 @@ With --tls-cert and --tls-key the gateway serves HTTPS, and reloads the files wh
 type flags struct {
 	process           clientcmd.Gateway
 	cfg               s3.Config
+	memory            units.Bytes
 	umask             string
 	advertise         string
 	certFile, keyFile string
@@ -63,10 +63,10 @@ func newRoot() *cobra.Command {
   cfs-s3 --server storage-1 --listen :443 --tls-cert cert.pem --tls-key key.pem`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := f.complete(); err != nil {
+			if err := f.complete(cmd.Flags().Changed("max-requests")); err != nil {
 				return err
 			}
-			return f.process.Run(cmd, int64(f.cfg.MaxRequests)*requestBytes, f.start)
+			return f.process.Run(cmd, f.cfg.Memory(), f.start)
 		},
 	}
 	f.process.Add(cmd)
@@ -80,13 +80,14 @@ func newRoot() *cobra.Command {
 	fl.StringVar(&f.cfg.Domain, "domain", "", "also accept requests that name their bucket in the host, as BUCKET.DOMAIN")
 	fl.StringVar(&f.umask, "umask", "022", "permission bits, in octal, that new files and directories lack")
 	fl.BoolVar(&f.cfg.ReadOnly, "read-only", false, "reject every change")
-	fl.IntVar(&f.cfg.MaxRequests, "max-requests", s3.DefaultMaxRequests, "requests in flight; others get SlowDown")
+	fl.IntVar(&f.cfg.MaxRequests, "max-requests", 0, "requests in flight; others get SlowDown (default: as many as fit into --memory)")
+	fl.Var(&f.memory, "memory", "memory for requests in flight, which access keys share fairly (default: 512MiB, or 2MiB for each of --max-requests if that is more)")
 	fl.DurationVar(&f.cfg.UploadExpiry, "upload-expiry", s3.DefaultUploadExpiry, "remove a multipart upload after this time without activity")
 	return cmd
 }
 
 // complete checks the flags and finishes f.cfg.
-func (f *flags) complete() (err error) {
+func (f *flags) complete(limitsRequests bool) (err error) {
 	cfg := &f.cfg
 	umask, umaskErr := strconv.ParseUint(f.umask, 8, 9)
 	switch {
@@ -98,7 +99,9 @@ func (f *flags) complete() (err error) {
 		return cli.Usage("--region", "invalid name %q: want one such as %s", cfg.Region, s3.DefaultRegion)
 	case strings.ContainsAny(cfg.Domain, "/:* ") || strings.HasPrefix(cfg.Domain, "."):
 		return cli.Usage("--domain", "invalid name %q: want a host name such as s3.example.com", cfg.Domain)
-	case cfg.MaxRequests < 1 || cfg.MaxRequests > maxRequests:
+	case f.memory != 0 && f.memory < s3.MinMemoryBytes:
+		return cli.Usage("--memory", "must be at least 32MiB")
+	case limitsRequests && cfg.MaxRequests < 1 || cfg.MaxRequests > maxRequests:
 		return cli.Usage("--max-requests", "invalid value %d: want 1 to %d", cfg.MaxRequests, maxRequests)
 	case cfg.UploadExpiry < minUploadExpiry:
 		return cli.Usage("--upload-expiry", "must be at least 1m")
@@ -109,7 +112,7 @@ func (f *flags) complete() (err error) {
 	case strings.Contains(f.advertise, ":") && net.ParseIP(f.advertise) == nil:
 		return cli.Usage("--advertise", "invalid host %q: want a name or an IP address, without a port", f.advertise)
 	}
-	cfg.Umask = uint32(umask)
+	cfg.Umask, cfg.MemoryBytes = uint32(umask), int64(f.memory)
 	if cfg.Listen, err = hostport.Parse(cfg.Listen, defaultPort); err != nil {
 		return cli.Usage("--listen", "%v", err)
 	}

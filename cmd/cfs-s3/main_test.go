@@ -46,6 +46,7 @@ func TestUsageErrors(t *testing.T) {
 		{"", "--tls-cert cert.pem", "HTTPS needs both"},
 		{"", "--tls-cert /missing/cert.pem --tls-key /missing/key.pem", "/missing/cert.pem: no such file"},
 		{"", "--upload-expiry 7s", "--upload-expiry: must be at least 1m"},
+		{"", "--memory 1MiB", "--memory: must be at least 32MiB"},
 		{"max-requests = 0", "", "--max-requests: invalid value 0"},
 		{`bucket = "x"`, "", `key "bucket": unknown key`},
 	} {

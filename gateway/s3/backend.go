@@ -34,7 +34,10 @@ func newBackend(fs *vfs.FS, cfg *Config) *backend {
 	buckets := bucket.New(fs, ownerID)
 	return &backend{
 		buckets: buckets, lister: listing.New(fs, ownerID),
-		objects: object.New(object.Config{FS: fs, Logger: cfg.Logger, Owner: ownerID, BucketOwner: buckets.Owner, Upgraded: upgraded}),
+		objects: object.New(object.Config{
+			FS: fs, Logger: cfg.Logger, Owner: ownerID, BucketOwner: buckets.Owner, Upgraded: upgraded,
+			LargeBufferBytes: cfg.Memory() / largeBufferShare,
+		}),
 	}
 }
 

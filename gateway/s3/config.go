@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"cmp"
 	"crypto/tls"
 	"log/slog"
 	"net"
@@ -17,9 +18,15 @@ import (
 const (
 	DefaultListen       = ":9000"
 	DefaultRegion       = "us-east-1"
-	DefaultMaxRequests  = 256
+	DefaultMemoryBytes  = 512 << 20
 	DefaultUploadExpiry = 7 * 24 * time.Hour
 )
+
+// MinMemoryBytes is the least Config.MemoryBytes. It holds the largest request several times.
+const MinMemoryBytes = 32 << 20
+
+// bytesPerRequest is enough memory for any request to run at full speed.
+const bytesPerRequest = 2 << 20
 
 // Config configures a gateway. Only Client is required.
 type Config struct {
@@ -44,15 +51,22 @@ type Config struct {
 	Umask uint32
 	// ReadOnly rejects every change.
 	ReadOnly bool
-	// MaxRequests bounds the requests in flight. Others get SlowDown. Zero means
-	// DefaultMaxRequests.
+	// MaxRequests, unless 0, bounds the requests in flight. Others get SlowDown.
 	MaxRequests int
+	// MemoryBytes bounds the memory of the requests in flight, which their access keys share
+	// fairly. Zero means DefaultMemoryBytes, or more if MaxRequests needs it; see Memory.
+	MemoryBytes int64
 	// UploadExpiry is the time after which an abandoned multipart upload is removed. Zero means
 	// DefaultUploadExpiry.
 	UploadExpiry time.Duration
 	// Registerer, if set, has the claudefs_s3_* metrics until the Server is closed.
 	Registerer prometheus.Registerer
 	Logger     *slog.Logger
+}
+
+// Memory returns MemoryBytes or its default.
+func (c *Config) Memory() int64 {
+	return cmp.Or(c.MemoryBytes, max(DefaultMemoryBytes, int64(c.MaxRequests)*bytesPerRequest))
 }
 
 func (c *Config) check() error {
@@ -68,6 +82,8 @@ func (c *Config) check() error {
 		problem = "the umask has bits outside 0777"
 	case c.MaxRequests < 0:
 		problem = "the request limit is negative"
+	case c.Memory() < MinMemoryBytes:
+		problem = "the memory limit is below 32 MiB"
 	case c.UploadExpiry < 0:
 		problem = "the upload expiry is negative"
 	default:

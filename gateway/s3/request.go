@@ -34,7 +34,8 @@ type request struct {
 	trace  optrace.Op
 	fiber  fiber.Ctx // valid only until the handlers return
 
-	key cfs.AccessKey // zero until the caller is authenticated
+	key              cfs.AccessKey // zero until the caller is authenticated
+	memory, document reservation
 	// policyBroadened is set if policy.Effective has broadened a Deny that the request has met.
 	policyBroadened bool
 	// The outcome, which observer.Send sets.
@@ -57,12 +58,14 @@ func (s *Server) admit(c fiber.Ctx) error {
 	c.RequestCtx().SetUserValue(requestKey{}, r)
 	var refusal s3err.APIError
 	// versitygw's own limit ends with the handler, before an object's data is sent.
-	if s.inFlight.Add(1) > int64(s.cfg.MaxRequests) {
+	if n := s.inFlight.Add(1); s.cfg.MaxRequests > 0 && n > int64(s.cfg.MaxRequests) {
 		refusal = s3err.GetAPIError(s3err.ErrSlowDown)
 	} else if r.cause = contact.Check(r); r.cause != nil {
 		refusal = keyspace.S3Error(r.cause).BaseError()
 	} else if feature := unsupported(c.Request(), s.cfg.Domain); feature != "" {
 		refusal = notImplemented(feature)
+	} else if r.cause = r.reserveDocument(c.RequestCtx()); r.cause != nil {
+		refusal = keyspace.S3Error(r.cause).BaseError()
 	} else if err := c.Next(); err != nil {
 		return err
 	} else {
@@ -87,6 +90,7 @@ func (r *request) Value(key any) any {
 // Close ends the request. fasthttp calls it after it has sent the response.
 func (r *request) Close() error {
 	r.server.observer.end(r)
+	r.releaseMemory()
 	r.server.inFlight.Add(-1)
 	return nil
 }
@@ -163,6 +167,10 @@ func callLong[In, Out any](ctx context.Context, in In, method func(context.Conte
 	r := requestOf(rc)
 	if ctx, err = r.authenticate(rc); err != nil {
 		return out, err
+	}
+	if err := r.reserveOnce(rc); err != nil {
+		r.cause = err
+		return out, keyspace.S3Error(err)
 	}
 	cloneStrings(&in)
 	if out, err = method(object.WithOptions(ctx, objectOptions(rc)), in); err != nil {

@@ -20,6 +20,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/internal/contact"
+	"github.com/claudefs/claudefs/gateway/s3/internal/budget"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keys"
 	"github.com/claudefs/claudefs/gateway/s3/internal/transport"
 	"github.com/claudefs/claudefs/internal/ctxtime"
@@ -42,6 +43,7 @@ type Server struct {
 	ctx      context.Context // ends when the requests in flight must fail
 	cancel   context.CancelFunc
 	inFlight atomic.Int64 // requests
+	memory   *budget.Budget
 	keys     *keys.Store
 	contact  *contact.Monitor
 	observer *observer
@@ -68,9 +70,9 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.UploadExpiry = cmp.Or(cfg.UploadExpiry, DefaultUploadExpiry)
-	cfg.MaxRequests = cmp.Or(cfg.MaxRequests, DefaultMaxRequests)
 	s := &Server{cfg: cfg, observer: newObserver(cfg.Logger)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.memory = budget.New(cfg.Memory() - cfg.Memory()/largeBufferShare)
 	s.contact = contact.Start(cfg.Client, cfg.Logger)
 	s.keys = keys.New(s.ctx, cfg.Client, cfg.Logger)
 	for _, step := range []func(context.Context) error{s.openRoot, s.serve, s.registerMetrics} {

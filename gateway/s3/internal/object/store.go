@@ -39,6 +39,8 @@ type Config struct {
 	BucketOwner func(ctx context.Context, bucket string) (string, error)
 	// Upgraded is [uploads.Store.Upgraded].
 	Upgraded func(context.Context) bool
+	// LargeBufferBytes bounds the large transfer buffers in use. Other transfers get small ones.
+	LargeBufferBytes int64
 }
 
 // Store serves the objects of all buckets. It is safe for concurrent use.
@@ -58,6 +60,7 @@ type Store struct {
 // New returns a Store, which the caller closes before cfg.FS.
 func New(cfg Config) *Store {
 	s := &Store{cfg: cfg, uploads: uploads.Store{FS: cfg.FS, Upgraded: cfg.Upgraded}, purgeSlots: make(chan struct{}, maxPurges)}
+	s.buffers.largeLeft.Store(cfg.LargeBufferBytes / largeBufferBytes)
 	s.background, s.cancel = context.WithCancel(context.Background())
 	return s
 }

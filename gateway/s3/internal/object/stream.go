@@ -8,6 +8,7 @@ import (
 	"hash"
 	"io"
 	"sync"
+	"sync/atomic"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/versity/versitygw/s3api/utils"
@@ -25,12 +26,15 @@ const (
 	largeBufferBytes = 1 << 20
 )
 
-type bufferPool struct{ small, large sync.Pool }
+type bufferPool struct {
+	small, large sync.Pool
+	largeLeft    atomic.Int64 // the number of large buffers that may still be taken
+}
 
 // get returns a buffer for a transfer of n bytes.
 func (p *bufferPool) get(n int64) *[]byte {
 	pool, size := &p.large, largeBufferBytes
-	if n < smallBufferBytes {
+	if n < smallBufferBytes || !p.takeLarge() {
 		pool, size = &p.small, smallBufferBytes
 	}
 	if buf, ok := pool.Get().(*[]byte); ok {
@@ -39,11 +43,20 @@ func (p *bufferPool) get(n int64) *[]byte {
 	return new(make([]byte, size))
 }
 
+func (p *bufferPool) takeLarge() bool {
+	if p.largeLeft.Add(-1) >= 0 {
+		return true
+	}
+	p.largeLeft.Add(1)
+	return false
+}
+
 func (p *bufferPool) put(buf *[]byte) {
 	if len(*buf) == smallBufferBytes {
 		p.small.Put(buf)
 	} else {
 		p.large.Put(buf)
+		p.largeLeft.Add(1)
 	}
 }
 

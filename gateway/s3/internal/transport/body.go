@@ -41,7 +41,7 @@ func openBody(rc *fasthttp.RequestCtx, domain string) (*body, s3err.S3Error) {
 	switch {
 	case b.stream == nil || b.left == 0:
 		return nil, nil
-	case isUpload(rc, domain):
+	case IsUpload(rc, domain):
 		rc.SetUserValue(string(utils.ContextKeyBodyReader), io.Reader(b))
 		return b, nil
 	case b.left > MaxDocumentBytes:
@@ -60,8 +60,8 @@ func openBody(rc *fasthttp.RequestCtx, domain string) (*body, s3err.S3Error) {
 	return nil, nil
 }
 
-// isUpload reports whether versitygw streams the body of a request, instead of buffering it.
-func isUpload(rc *fasthttp.RequestCtx, domain string) bool {
+// IsUpload reports whether versitygw streams the body of a request, instead of buffering it.
+func IsUpload(rc *fasthttp.RequestCtx, domain string) bool {
 	key := bytes.Trim(rc.Path(), "/")
 	if domain == "" || bytes.Index(rc.Host(), []byte("."+domain)) <= 0 {
 		_, key, _ = bytes.Cut(key, []byte("/"))
