@@ -10,6 +10,7 @@ import (
 	"encoding/xml"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net/url"
 	"strings"
@@ -122,7 +123,23 @@ func TestS3GatewayDropsAbandonedRequests(t *testing.T) {
 					r.must(send(within(callTimeout), cut, "PUT", name, "old"))
 				}
 
+				// This upload has begun before the outage, and has dirty data when it is abandoned.
+				body, sender := io.Pipe()
+				const size = 3 << 20
+				upload := make(chan error, 1)
+				go func() {
+					_, err := cut.Do(within(20*time.Second), s3client.Request{Method: "PUT", Path: "/" + bucket + "/created", Body: body, Size: size})
+					upload <- err
+				}()
+				r.must(errorOf(sender.Write(make([]byte, size-1))))
+				time.Sleep(time.Second)
+
 				heal := r.world.Isolate(machine.machine)
+				if c.hangsUp {
+					r.must(sender.Close())
+				} else {
+					r.must(errors.Join(errorOf(sender.Write([]byte{0})), sender.Close()))
+				}
 				time.AfterFunc(c.outage, heal)
 				patience := within(settleTimeout)
 				if c.hangsUp {
@@ -138,6 +155,9 @@ func TestS3GatewayDropsAbandonedRequests(t *testing.T) {
 				}
 				if err := send(within(time.Second), cut, "DELETE", "deleted", ""); err == nil {
 					r.violated("a DELETE passed the cut")
+				}
+				if err := <-upload; err == nil || !c.hangsUp && !strings.Contains(err.Error(), "503") {
+					r.violated("the upload that had begun returned %v", err)
 				}
 				if !c.hangsUp {
 					if _, err := cut.Do(within(time.Second), s3client.Request{Method: "GET", Path: "/_health"}); !strings.Contains(fmt.Sprint(err), "503") {

@@ -146,5 +146,11 @@ func (s *Store) warn(step string, err error) {
 
 // closeFile closes a file that was only read, has been published, or is being discarded.
 func (s *Store) closeFile(ctx context.Context, f *vfs.File) {
+	// A file with dirty data cannot be closed without the cluster, and the client is waiting to be
+	// told to retry. No request starts meanwhile, so these goroutines do not pile up.
+	if errors.Is(contact.Check(ctx), contact.ErrLost) {
+		s.purges.Go(func() { s.warn("close file", f.Close(s.background)) })
+		return
+	}
 	s.warn("close file", f.Close(context.WithoutCancel(ctx)))
 }
