@@ -8,16 +8,20 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/sim/simkernel"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // A lateRace has a mount with delayed threads use the file "f", while a prompt mount changes it.
 type lateRace struct {
 	name string
+	// sharedDir lets the prompt mount create the directory. Otherwise the slow mount has its exclusive
+	// lease, whose recall would outlast the delay of a reply that adds an inode.
+	sharedDir bool
 	// prepare, if set, fills the slow mount's caches. use and change then run at the same time.
 	prepare, use, change func(ctx context.Context, m *mount, dir cfs.Ino) error
 	// stale reports whether the slow mount misses the change afterwards.
-	stale func(ctx context.Context, m *mount, dir cfs.Ino) bool
+	stale func(ctx context.Context, slow, prompt *mount, dir cfs.Ino) bool
 }
 
 func statF(ctx context.Context, m *mount, dir cfs.Ino) error {
@@ -38,7 +42,7 @@ func onF(call func(ctx context.Context, m *mount, dir, file cfs.Ino) error) func
 // ownerRace returns the race of a call with a change of the owner of the given name.
 func ownerRace(name, target string, prepare, use func(context.Context, *mount, cfs.Ino) error) lateRace {
 	return lateRace{
-		name: name, prepare: prepare, use: use,
+		name: name, prepare: prepare, use: use, sharedDir: true,
 		change: func(ctx context.Context, m *mount, dir cfs.Ino) error {
 			for { // The slow mount may still be creating it.
 				a, err := m.Lookup(ctx, root, dir, target)
@@ -50,8 +54,11 @@ func ownerRace(name, target string, prepare, use func(context.Context, *mount, c
 				time.Sleep(5 * time.Millisecond)
 			}
 		},
-		stale: func(ctx context.Context, m *mount, dir cfs.Ino) bool {
-			a, err := m.Lookup(ctx, root, dir, target)
+		stale: func(ctx context.Context, slow, prompt *mount, dir cfs.Ino) bool {
+			a, err := prompt.Lookup(ctx, root, dir, target)
+			if err == nil {
+				a, err = slow.GetAttr(ctx, a.Ino) // A LOOKUP would refresh the attributes.
+			}
 			return err != nil || a.UID != 7
 		},
 	}
@@ -91,8 +98,8 @@ func awaitedRaces() []lateRace {
 			change: func(ctx context.Context, m *mount, dir cfs.Ino) error {
 				return m.Rename(ctx, root, dir, "f", dir, "renamed", 0)
 			},
-			stale: func(ctx context.Context, m *mount, dir cfs.Ino) bool {
-				return cfs.KindOf(statF(ctx, m, dir)) != cfs.NotFound
+			stale: func(ctx context.Context, slow, _ *mount, dir cfs.Ino) bool {
+				return cfs.KindOf(statF(ctx, slow, dir)) != cfs.NotFound
 			},
 		},
 	}
@@ -102,23 +109,33 @@ func awaitedRaces() []lateRace {
 func (race lateRace) run(t *testing.T, delay time.Duration, oldKernel bool) {
 	p := threeServers()
 	p.ExposeKnownFaults, p.DiskLatency, p.OldKernel = true, 20*time.Microsecond, oldKernel
-	p.WriteBehind = false // The recall of a directory's exclusive lease would outlast the delay.
+	p.WriteBehind = false
 	simulate(t, p, func(r *run) {
 		s := r.sites[0]
 		r.ReplyDelay = delay
 		slow, prompt := s.newMount(), s.steady[0]
 		for i := range 24 {
-			ctx, dir := within(callTimeout), prompt.mkdir(cfs.RootIno, fmt.Sprint(i))
-			r.must(prompt.writeFile(ctx, dir, "f", 0, nil))
-			_, _ = slow.Lookup(ctx, root, dir, "absent") // The kernel gets the directory.
+			ctx := within(callTimeout)
+			undelayed := simkernel.Undelayed(ctx) // Only the racing call is delayed.
+			maker := slow
+			if race.sharedDir {
+				maker = prompt
+			}
+			dir, err := maker.Mkdir(undelayed, root, cfs.RootIno, fmt.Sprint(i), 0o755)
+			r.must(err)
+			// The slow mount creates the file, because a reply has a timeout only under a lease.
+			r.must(slow.writeFile(undelayed, dir, "f", 0, nil))
+			time.Sleep(10 * time.Millisecond) // The RELEASE arrives, so the file can be evicted.
+			slow.kernel.DropCaches()
+			r.succeeds(slow.GetAttr(undelayed, dir))
 			if race.prepare != nil {
-				r.must(race.prepare(ctx, slow, dir))
+				r.must(race.prepare(undelayed, slow, dir))
 			}
 			s.workers.Go(func() { _ = race.use(ctx, slow, dir) }) // It may come after a rename.
 			time.Sleep(5 * time.Millisecond)
 			r.must(race.change(ctx, prompt, dir))
 			s.workers.Wait()
-			if race.stale(ctx, slow, dir) {
+			if race.stale(undelayed, slow, prompt, dir) {
 				r.violated("round %d: the slow mount misses the change", i)
 			}
 		}
