@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"bytes"
 	"hash/crc32"
 	"sync"
 	"time"
@@ -96,20 +97,34 @@ func (procThreads) ControlGroup(tid uint32) uint32 {
 
 // Job implements fusehost.Jobs.
 func (p procThreads) Job(tid uint32, ticks uint64) loss.Job {
-	pid := int(p.Process(tid))
+	pid, detached := int(p.Process(tid)), false
 	for range maxAncestors {
 		switch stat, err := processStat(pid); {
+		case err != nil && detached:
+			return loss.LaterSessions
 		case err != nil:
 			return loss.HiddenJobs
-		case stat.Starttime <= ticks:
+		case stat.Starttime > ticks:
+			pid, detached = stat.PPID, detached || stat.Session == pid
+		case !detached:
 			return loss.Job(pid)
-		case stat.Session == pid:
-			return loss.LaterSessions
+		case pid != 1 && p.actAlike(uint32(pid), tid): // Process 1 starts services and adopts daemons.
+			return loss.Job(pid) | loss.Detached
 		default:
-			pid = stat.PPID
+			return loss.LaterSessions
 		}
 	}
 	return loss.HiddenJobs
+}
+
+// actAlike reports whether two threads have the same user and control group. A login or a service
+// differs in one of them from the process that has started it.
+func (p procThreads) actAlike(a, b uint32) bool {
+	user := func(tid uint32) []byte {
+		status, _ := statusOf(tid, "status")
+		return statusField(status, "Uid")
+	}
+	return bytes.Equal(user(a), user(b)) && p.ControlGroup(a) == p.ControlGroup(b)
 }
 
 func processStat(pid int) (procfs.ProcStat, error) {

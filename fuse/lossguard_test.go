@@ -36,6 +36,10 @@ func TestLossIsReportedOnceToEachJob(t *testing.T) {
 	testkit.Eventually(t, "the next tick", func() bool { return loss.Ticks() > ticks })
 	child, later, latest := startProcess(t, false), startProcess(t, true), startProcess(t, true)
 
+	if got, want := (procThreads{}).Job(later, ticks), loss.Job(self)|loss.Detached; got != want && self != 1 {
+		t.Errorf("the job of a later session is %#x, want %#x", got, want)
+	}
+
 	header := func(pid uint32) gofuse.InHeader {
 		return gofuse.InHeader{NodeId: uint64(cfs.RootIno), Caller: gofuse.Caller{Pid: pid}}
 	}

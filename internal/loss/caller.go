@@ -26,6 +26,10 @@ const (
 	LaterSessions Job = 0
 	// HiddenJobs are the callers that the front end cannot tell apart.
 	HiddenJobs = ^Job(0)
+	// Detached is a flag for a session that a job has begun after the loss, with its own user and
+	// control group. It belongs to that job if the loss is known to be theirs, and otherwise to
+	// LaterSessions. Logs do not store it, and no process ID has this bit.
+	Detached Job = 1 << 30
 )
 
 // tick is the unit of the start times in /proc/PID/stat.

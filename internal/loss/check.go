@@ -113,7 +113,15 @@ func (l *Ledger) findUntold(c Caller, rows []*row, tell bool) (found *row) {
 
 func jobsOf(c Caller, rows []*row) (jobs []Job) {
 	for _, r := range rows {
-		jobs = append(jobs, c.Job(r.Ticks))
+		job := c.Job(r.Ticks)
+		switch {
+		case job == HiddenJobs || job&Detached == 0:
+		case r.Scope == ScopeWriter && r.ID != 0:
+			job &^= Detached
+		default:
+			job = LaterSessions
+		}
+		jobs = append(jobs, job)
 	}
 	return jobs
 }

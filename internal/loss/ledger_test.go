@@ -67,6 +67,22 @@ func TestEachJobOfTheWriterGetsOneError(t *testing.T) {
 	}
 }
 
+// A script runs its last step under setsid(1).
+func TestDetachedStepBelongsToItsJob(t *testing.T) {
+	detached, known, unknown := Process{writer, script.ID | Detached}, NewLedger(), NewLedger()
+	loseFile(known, writer)
+	play(t, known, []step{
+		{detached, NewName, elsewhere, true},
+		{detached, NewName, out, false},
+		{script, NewName, out, false},
+	})
+	loseFile(unknown)
+	play(t, unknown, []step{
+		{detached, NewName, out, false},
+		{script, NewName, out, true},
+	})
+}
+
 func TestLossWithoutAWriterGuardsItsDirectories(t *testing.T) {
 	l := NewLedger()
 	loseFile(l)
