@@ -3,6 +3,7 @@ package fuse
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -149,40 +150,58 @@ func (k *caches) pause() {
 	k.pausing.Notify()
 }
 
-// invalidateMetadata invalidates all attributes and entries.
+// invalidateMetadata invalidates all attributes and entries. A reply that is held up, as that of a
+// listing during an election, delays only its own inodes.
 func (k *caches) invalidateMetadata() {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { k.entries.expire(k.table.Entries(k.now())) })
+	var attempts []attempt
 	for _, i := range k.table.WithAttrs(k.now()) {
-		k.invalidateAttrs(i)
+		attempts = append(attempts, k.newAttempt(i, func() error { return k.fs.kernel.InvalidateInode(i, -1, 0) }))
 	}
-	k.entries.expire(k.table.Entries(k.now()))
+	poll(k.fs.stop, func() (left time.Duration) {
+		attempts = slices.DeleteFunc(attempts, func(try attempt) bool {
+			own := try()
+			left = max(left, own)
+			return own <= 0
+		})
+		return left
+	})
 }
 
 // invalidateAttrs invalidates an inode's attributes and ACLs.
 func (k *caches) invalidateAttrs(i cfs.Ino) {
-	k.outlastReplies(i, func() error { return k.fs.kernel.InvalidateInode(i, -1, 0) })
+	poll(k.fs.stop, k.newAttempt(i, func() error { return k.fs.kernel.InvalidateInode(i, -1, 0) }))
 }
 
-// outlastReplies calls invalidate, so that no reply in flight can undo it.
-func (k *caches) outlastReplies(i cfs.Ino, invalidate func() error) {
+// An attempt tries to invalidate an inode. It returns how long a reply in flight could still undo
+// that, and has to be repeated until that is no time.
+type attempt func() time.Duration
+
+// newAttempt returns an attempt that calls invalidate, and outlasts the replies now in flight.
+func (k *caches) newAttempt(i cfs.Ino, invalidate func() error) attempt {
 	n := k.lock(i)
 	undoing := n.Undoing()
 	n.Unlock()
-	k.awaitSettled(undoing.Always)
-	var err error
-	poll(k.fs.stop, func() time.Duration {
+	return func() time.Duration {
+		if left := k.untilSettled(undoing.Always); left > 0 {
+			return left
+		}
 		// Look first: a reply could settle between a failed notification and a later look.
 		left := k.untilSettled(undoing.IfUnknown)
-		// Once it has found the inode it is not repeated, because each one discards further replies.
-		if err = invalidate(); !errors.Is(err, unix.ENOENT) {
-			return 0
+		err := invalidate()
+		if left > 0 && errors.Is(err, unix.ENOENT) {
+			return left
 		}
-		return left
-	})
-	k.tell(tellInode, err)
+		// Once it has found the inode it is not repeated, because each one discards further replies.
+		k.tell(tellInode, err)
+		return 0
+	}
 }
 
 func (k *caches) forgetInode(i cfs.Ino) {
-	k.outlastReplies(i, func() error {
+	drop := func() error {
 		k.forgetting <- struct{}{}
 		defer func() { <-k.forgetting }()
 		switch closed := k.holds(i, (*kernelcache.Record).RecallKeepsPages); {
@@ -192,7 +211,8 @@ func (k *caches) forgetInode(i cfs.Ino) {
 			return k.fs.kernel.InvalidateInode(i, -1, 0)
 		}
 		return k.dropInode(i)
-	})
+	}
+	poll(k.fs.stop, k.newAttempt(i, drop))
 }
 
 // dropInode invalidates an inode's attributes, ACLs and pages. It waits for pages that are being

@@ -80,6 +80,9 @@ func (c *entryExpirer) moved(from, to entryKey) bool {
 
 // removed records that the kernel drops an entry when it gets the reply to r.
 func (c *entryExpirer) removed(r *request, k entryKey) {
+	if r.standIn != 0 {
+		return // The kernel drops the entry below the stand-in, and keeps the recorded one.
+	}
 	reply := r.reply()
 	c.caches.record(k.dir, func(n *kernelcache.Record) { n.RemoveEntry(k.name, reply) })
 }

@@ -224,6 +224,21 @@ func TestStandInsAreCoherent(t *testing.T) {
 	}
 }
 
+// An unlink through a stand-in leaves the entry below the directory's own node ID to the daemon.
+func TestUnlinkThroughStandIn(t *testing.T) {
+	p := newSpool(t, "todo/a/notified", "todo/a/timed-out")
+	own := p.open("todo/a")
+	p.move("todo/a", "run/a", 0)
+	var standIn int
+	p.duringRename(func() { standIn = p.open("run/a") })
+	for _, name := range []string{"notified", "timed-out"} {
+		check(t, unix.Faccessat(own, name, unix.F_OK, 0))
+		check(t, unix.Unlinkat(standIn, name, unix.AT_REMOVEDIR))
+		wantErrno(t, name, unix.Faccessat(own, name, unix.F_OK, 0), unix.ENOENT)
+		p.s.fs.caches.entries.notify.Store(nil)
+	}
+}
+
 // TestUnmovedDirectoriesStayAttached renames around a mount point while every use is a LOOKUP and
 // the daemon does not know the kernel's dentries.
 func TestUnmovedDirectoriesStayAttached(t *testing.T) {

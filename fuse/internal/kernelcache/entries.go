@@ -25,8 +25,8 @@ type Entry struct {
 	replies Replies
 	// renewing has those of the replies that the kernel may store without the directory's lock.
 	renewing Replies
-	// removed is set if the replies drop the entry instead of starting its timeout.
-	removed bool
+	// removal is the reply that drops the entry, or nil.
+	removal *Reply
 }
 
 // NamedEntry is an Entry with its place.
@@ -45,10 +45,12 @@ func (e Entry) Renewing() Replies { return e.renewing }
 
 // Expires returns when the kernel stops trusting the entry, as far as that is known now.
 func (e Entry) Expires(now time.Duration) time.Duration {
-	if e.removed {
-		return e.replies.Settles(now)
+	timeout := e.replies.Settles(now) + EntryTTL + kernelTick
+	if e.removal != nil {
+		// The timeout still applies, so a wait ends even if the removal's own request is waiting.
+		return min(timeout, e.removal.settles(now))
 	}
-	return e.replies.Settles(now) + EntryTTL + kernelTick
+	return timeout
 }
 
 // Entry returns an entry of the directory, and reports whether the kernel may trust it.
@@ -80,7 +82,7 @@ func (n *Record) AddEntry(name string, e Entry) {
 	if old, ok := n.Entry(name); ok {
 		e.replies = e.replies.union(old.replies, n.now)
 		e.renewing = e.renewing.union(old.renewing, n.now)
-		e.removed = e.removed && old.removed
+		e.removal = nil
 	}
 	t := n.timeouts()
 	if t.entries == nil {
@@ -93,9 +95,9 @@ func (n *Record) AddEntry(name string, e Entry) {
 
 // RemoveEntry records that the kernel drops an entry when r takes effect.
 func (n *Record) RemoveEntry(name string, r *Reply) {
-	removed := Entry{replies: Replies{last: r}, removed: true}
-	if e, ok := n.Entry(name); ok && removed.Expires(n.now) < e.Expires(n.now) {
-		n.timed.entries[name] = removed
+	if e, ok := n.Entry(name); ok {
+		e.removal = r
+		n.timed.entries[name] = e
 	}
 }
 
