@@ -145,7 +145,9 @@ func (wb *writeBehind) changesAlone(dir cfs.Ino) bool {
 	if cached && known {
 		return attr.Gen <= last.gen
 	}
-	return last.alone || !known
+	// In a time slice, each rank's changes follow its own. After a pause that says nothing about
+	// the others, which may be starting the job's next phase too.
+	return !known || last.alone && wb.leases.Now()-last.at < int64(contestedFor)
 }
 
 // mayAcquire reports whether to acquire the directory that op changes. That pays if the next changes
