@@ -1,6 +1,8 @@
 package fuse
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"syscall"
@@ -24,6 +26,28 @@ func startProcess(t *testing.T, newSession bool) uint32 {
 	return uint32(cmd.Process.Pid)
 }
 
+// The job is a shell, because other tests change the user of this process's threads.
+func TestLaterSessionOfAJobIsDetached(t *testing.T) {
+	if procIsForeign() {
+		t.Skip("/proc does not show this process")
+	}
+	job := exec.Command("sh", "-c", `read _; setsid sh -c 'echo $$; read _'; exit`)
+	in, inErr := job.StdinPipe()
+	out, outErr := job.StdoutPipe()
+	check(t, errors.Join(inErr, outErr, job.Start()))
+	t.Cleanup(func() { _, _ = in.Close(), job.Wait() }) // Its last read fails.
+	ticks := loss.Ticks()
+	testkit.Eventually(t, "the next tick", func() bool { return loss.Ticks() > ticks })
+	var step uint32
+	_, err := fmt.Fprintln(in)
+	check(t, err)
+	_, err = fmt.Fscan(out, &step)
+	check(t, err)
+	if got, want := (procThreads{}).Job(step, ticks), loss.Job(job.Process.Pid)|loss.Detached; got != want {
+		t.Errorf("the job is %#x, want %#x", got, want)
+	}
+}
+
 // Not every kernel sends SYNCFS, so the test calls the handlers.
 func TestLossIsReportedOnceToEachJob(t *testing.T) {
 	if procIsForeign() {
@@ -35,10 +59,6 @@ func TestLossIsReportedOnceToEachJob(t *testing.T) {
 	ticks := loss.Ticks()
 	testkit.Eventually(t, "the next tick", func() bool { return loss.Ticks() > ticks })
 	child, later, latest := startProcess(t, false), startProcess(t, true), startProcess(t, true)
-
-	if got, want := (procThreads{}).Job(later, ticks), loss.Job(self)|loss.Detached; got != want && self != 1 {
-		t.Errorf("the job of a later session is %#x, want %#x", got, want)
-	}
 
 	header := func(pid uint32) gofuse.InHeader {
 		return gofuse.InHeader{NodeId: uint64(cfs.RootIno), Caller: gofuse.Caller{Pid: pid}}
