@@ -11,16 +11,17 @@ import (
 func TestFigure(t *testing.T) {
 	testkit.Bubble(t, func(t *testing.T) {
 		var f figure
-		for i, w := range []struct{ ms, lagMS, wantMS time.Duration }{
+		ms := func(n int) time.Duration { return time.Duration(n) * time.Millisecond }
+		for i, w := range []struct{ ms, lagMS, wantMS int }{
 			{1, 0, 0}, {1, 0, 0}, {1, 20, 1},
 			{90, 20, 1}, {90, 20, 1}, {90, 20, 1}, // busy CPUs
 			{90, 0, 1}, {80, 0, 1}, {90, 0, 80},
 			{2, 0, 2},
 		} {
 			f.observe(time.Second)
-			f.observe(w.ms * time.Millisecond)
-			f.closeWindow(w.lagMS * time.Millisecond)
-			if got, want := time.Duration(f.nanoseconds()), w.wantMS*time.Millisecond; got != want {
+			f.observe(ms(w.ms))
+			f.closeWindow(ms(w.lagMS))
+			if got, want := time.Duration(f.nanoseconds()), ms(w.wantMS); got != want {
 				t.Errorf("window %d: got %v, want %v", i, got, want)
 			}
 		}
