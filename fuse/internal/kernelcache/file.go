@@ -5,8 +5,8 @@ import (
 	"github.com/claudefs/claudefs/internal/invariants"
 )
 
-// file is the part of a record that lasts while the file is open or being truncated. The events of a
-// request with a handle require it. Those that can follow the last release check for it.
+// file is the part of a record that lasts while the file is open or being truncated. The events of
+// a request with a handle require it. Those that can follow the last release check for it.
 type file struct {
 	handles    int
 	storers    int  // the handles that allow a shared writable mapping
