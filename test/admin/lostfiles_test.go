@@ -76,7 +76,7 @@ func TestFileBackupRestoresLostFiles(t *testing.T) {
 	cli.ok(nil, "create", "/p/home", repo)
 	cli.ok(nil, "create", "/p/data", repo)
 	for _, dir := range []string{reference, m.Point + "/p"} {
-		harness.Shell(t, dir, "chmod 600 home/weights && ln data/set data/link && mv home moved && echo healthy >weights && sync -f .")
+		harness.Shell(t, dir, "chmod 600 home/weights && ln data/set data/link && mv home/two*$(printf '\\376') home/renamed && mv home moved && echo healthy >weights && sync -f .")
 	}
 	harness.Admin(t, c, "volume", "create", "/p", "--quota-inodes", "1")
 	restore := loseThreeDevices(t, c, repo)

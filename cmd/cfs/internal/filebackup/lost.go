@@ -224,6 +224,7 @@ func (r *lostRestore) restoreAll(ctx context.Context, files []*lostFile) error {
 	// Neighbours share restic's cached directories and packs.
 	slices.SortFunc(files, func(a, b *lostFile) int { return cmp.Compare(a.copy.Path, b.copy.Path) })
 	return r.withRepository(ctx, r.repo, r.opt.NoLock, func(ctx context.Context, root *os.Root) error {
+		locateCopies(ctx, root, files, r.job.Restic.Warn)
 		var group errgroup.Group
 		group.SetLimit(maxRepairs)
 		for i := 0; i < len(files) && ctx.Err() == nil; i++ {
@@ -246,19 +247,14 @@ type outcome struct {
 
 // restore restores one file from the mounted repository.
 func (r *lostRestore) restore(ctx context.Context, repository *os.Root, f *lostFile) (o outcome, _ error) {
-	src, err := repository.Open(f.copyPath())
+	if f.copyPath == "" {
+		return o, errors.New("its copy cannot be told from another file with a similar name")
+	}
+	src, err := repository.Open(f.copyPath)
 	if err != nil {
 		return o, fmt.Errorf("cannot open its copy: %w", errors.Unwrap(err))
 	}
 	defer src.Close()
-	// The path is inexact if a name is not UTF-8.
-	var st syscall.Stat_t
-	if err := syscall.Fstat(int(src.Fd()), &st); err != nil {
-		return o, fmt.Errorf("cannot open its copy: %w", err)
-	}
-	if st.Uid != f.copy.UID || uint64(st.Size) != f.copy.Size || st.Mtim.Nano() != f.copy.Mtime.UnixNano() || st.Ctim.Nano() != f.copy.Ctime.UnixNano() {
-		return o, errors.New("its copy cannot be told from another file with a similar name")
-	}
 	switch f.relation(r.identity) {
 	case unchanged:
 		o.storedBytes, err = r.repairer.Patch(ctx, &f.LostFile, src)

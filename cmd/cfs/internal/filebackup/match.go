@@ -1,7 +1,6 @@
 package filebackup
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -28,6 +27,9 @@ type lostFile struct {
 	copy   *restic.File // in backup
 	// sameInode is set if copy is of this inode, and not only of its path.
 	sameInode bool
+	// copyPath is the exact path of the copy in the mounted repository. locateCopies sets it, unless
+	// it cannot find the copy.
+	copyPath string
 }
 
 // relation compares the file with its copy.
@@ -48,22 +50,6 @@ func (f *lostFile) relation(identity string) relation {
 		return unchanged
 	}
 	return changed
-}
-
-// copyPath returns the path of the copy below the top of the repository's mount.
-func (f *lostFile) copyPath() string {
-	// restic lists names that are not UTF-8 inexactly. The live paths have the original bytes.
-	live := strings.Split(strings.Join(f.Paths, "/"), "/")
-	names := strings.Split(f.copy.Path, "/")
-	for i, listed := range names {
-		if !strings.Contains(listed, "\uFFFD") {
-			continue
-		}
-		if at := slices.IndexFunc(live, func(name string) bool { return restic.JSONName(name) == listed }); at >= 0 {
-			names[i] = live[at]
-		}
-	}
-	return f.backup.ID + strings.Join(names, "/")
 }
 
 // matcher finds the copies of lost files in one pass over the listing of a backup.
