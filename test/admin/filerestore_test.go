@@ -95,6 +95,39 @@ func TestFileBackupRestoresLongList(t *testing.T) {
 	harness.WantText(t, harness.Shell(t, m.Point, "echo $(ls second/projects) $(cat second/one)"), "link nested 1")
 }
 
+// restic's cost is the product of its patterns and the names that it visits, so it gets only the
+// listed paths that have special files.
+func TestFileBackupRestoresLongListOfDirectoriesAndLinks(t *testing.T) {
+	needRestic(t)
+	c, repo, list := harness.Start(t, oneServer), t.TempDir(), filepath.Join(t.TempDir(), "list")
+	m, cli := harness.Mount(t, c, "mnt"), backupCLI{t, c, *resticFlag}
+	dir := m.Point + "/p"
+	must(t, os.MkdirAll(dir+"/tree", 0o755))
+	writeBackupTree(t, dir+"/tree")
+	for i := range 350 {
+		name := fmt.Sprint(dir, "/", i)
+		must(t, os.Mkdir(name, 0o750))
+		must(t, os.WriteFile(name+"/file", []byte(name), 0o640))
+		must(t, os.Link(name+"/file", name+".link"))
+		must(t, os.Symlink("tree/edited", name+".symlink"))
+	}
+	harness.Shell(t, dir, `ln tree/link third; mkfifo fifo tree/projects/fifo; setfacl -b tree/projects/fifo
+		chown -h 7:8 0.symlink; touch -h -d @1000000000 0.symlink 0; setfattr -h -n trusted.note -v t 0.symlink; echo x >unlisted`)
+	cli.ok(nil, "create", "/p", repo)
+	harness.Shell(t, dir, fmt.Sprintf("rm unlisted; ls >%q", list))
+
+	// restic gets the settings, the FIFO and the tree.
+	counted := cli.on("restore", `for a; do case $a in --include-file=*) [ $(wc -l <"${a#*=}") = 3 ] || exit 1; esac; done`)
+	counted.ok(nil, "restore", repo, "latest", "--to", "/copy", "--files-from", list)
+	harness.Shell(t, m.Point, "touch -r copy p")
+	wantSameTree(t, dir, m.Point+"/copy")
+	harness.WantText(t, harness.Shell(t, m.Point, "echo $(stat -c %h copy/third copy/0.link) $(stat -c %Y copy/0.symlink)"), "3 2 1000000000")
+
+	harness.Shell(t, repo, `printf damage | dd of="$(ls -S data/*/* | head -1)" bs=1 seek=4000000 conv=notrunc`)
+	cli.fails(`cannot restore "/p/tree/projects/large"`, "restore", repo, "latest", "--to", "/second", "--files-from", list)
+	harness.WantText(t, harness.Shell(t, m.Point, "echo $(ls second/tree/projects) $(cat second/tree/one)"), "fifo link nested 1")
+}
+
 func TestFileBackupOverwriteHarmsNothing(t *testing.T) {
 	needRestic(t)
 	c, repo, reference := harness.Start(t, oneServer), t.TempDir(), harness.TempDir(t)

@@ -2,6 +2,7 @@ package filebackup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,7 +15,6 @@ import (
 	"strings"
 	"sync"
 	"syscall"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
@@ -24,7 +24,7 @@ import (
 
 const (
 	// maxPatterns is the longest list that restic gets as it is. restic compares every name that it
-	// visits with every path, so a listCopier takes the plain files out of a longer list.
+	// visits with every path, so a listCopier shortens a longer list.
 	maxPatterns = 1000
 	// maxCopies bounds the files that are copied at once. Each has a buffer of copyBytes.
 	maxCopies = 16
@@ -34,58 +34,125 @@ const (
 	maxXattrBytes = 64 << 10
 )
 
-// listCopier copies listed files from a mounted backup into an empty directory, as restic would. It
-// takes only regular files with one name, because the mount does not show all of the others.
+// listCopier copies listed paths from a mounted backup into an empty directory, as restic would.
+// It leaves devices and FIFOs to restic, because the mount lacks their numbers and attributes.
 type listCopier struct {
 	from, to *os.Root
 	progress func(string)
 	isDir    map[string]bool // caches the types of the parents in the backup
+	group    errgroup.Group
 
-	mu      sync.Mutex
-	rest    []escaped         // the paths that are left to restic
-	failed  map[escaped]error // files that may exist with wrong content
-	parents map[string]bool   // the directories that have been created
+	mu     sync.Mutex
+	rest   map[escaped]bool  // the listed paths that restic has to complete
+	failed map[escaped]error // files that may exist with wrong content
+	dirs   map[string]bool   // the directories that have been created
+	linked map[linkKey]*linkedFile
 }
 
-// copyAll copies the files of a selection. Paths that the backup lacks are ignored.
+// linkKey identifies a file with several names. The mount's inode numbers are hashes, so the other
+// fields guard against a collision.
+type linkKey struct {
+	ino           uint64
+	size, ctimeNS int64
+}
+
+// linkedFile is the copy of a file with several names.
+type linkedFile struct {
+	name string
+	copy func() error // copies the file to name, once
+}
+
+// copyAll copies a selection, except for the paths that it leaves in c.rest. Paths that the backup
+// lacks are ignored.
 func (c *listCopier) copyAll(ctx context.Context, s *selection) error {
-	c.isDir, c.failed, c.parents = map[string]bool{".": true}, map[escaped]error{}, map[string]bool{}
-	var group errgroup.Group
-	group.SetLimit(maxCopies)
+	c.isDir, c.dirs = map[string]bool{".": true}, map[string]bool{}
+	c.rest, c.failed, c.linked = map[escaped]bool{}, map[escaped]error{}, map[linkKey]*linkedFile{}
+	c.group.SetLimit(maxCopies)
+	c.copyPlainFiles(ctx, s)
+	// restic is faster at large directories, so it keeps the other paths if they are few.
+	if others := slices.Sorted(maps.Keys(c.rest)); len(others) > maxPatterns {
+		clear(c.rest)
+		for i, rel := range others {
+			c.progress(fmt.Sprintf("restoring directories and links: %d of %d", i, len(others)))
+			c.copyTree(ctx, rel, string(rel))
+		}
+		_ = c.group.Wait() // The errors are in c.failed.
+	}
+	// The directories come last, so that their times stay and no file inherits an ACL.
+	for dir := range c.dirs {
+		if ctx.Err() == nil {
+			c.group.Go(func() error { return c.copyAttrsOf(dir) })
+		}
+	}
+	return cmp.Or(c.group.Wait(), ctx.Err())
+}
+
+// copyPlainFiles copies the listed regular files that have one name, and puts the others in c.rest.
+func (c *listCopier) copyPlainFiles(ctx context.Context, s *selection) {
 	for i, rel := range slices.Sorted(maps.Keys(s.paths)) {
 		c.progress(fmt.Sprintf("restoring: %d of %s", i, units.Count(len(s.paths), "path")))
-		dir := path.Dir(string(rel))
+		name, dir := string(rel), path.Dir(string(rel))
 		if ctx.Err() != nil || rel != "." && s.contains(escaped(dir)) {
 			continue
 		}
-		found, err := c.hasDir(dir)
-		group.Go(func() error {
-			done := !found && err == nil
-			if found {
-				done, err = c.copyIfPlain(string(rel))
+		if found, err := c.hasDir(dir); !found {
+			c.record(name, err)
+			continue
+		}
+		c.group.Go(func() error {
+			switch info, err := c.from.Lstat(name); {
+			case errors.Is(err, fs.ErrNotExist):
+			case err != nil:
+				c.record(name, err)
+			case info.Mode().IsRegular() && info.Sys().(*syscall.Stat_t).Nlink <= 1:
+				c.record(name, c.copyFile(name, info))
+			default:
+				c.leave(rel)
 			}
-			c.record(rel, done, err)
 			return nil
 		})
 	}
-	_ = group.Wait() // The errors are in c.failed.
-	// The directories come last, so that their times stay and no file inherits an ACL.
-	for dir := range c.parents {
-		if err := c.copyDirAttrs(dir); err != nil {
-			return err
-		}
-	}
-	return ctx.Err()
+	_ = c.group.Wait() // The errors are in c.failed.
 }
 
-func (c *listCopier) record(rel escaped, done bool, err error) {
+// copyTree starts to copy a name and all below it. The name is the listed path, or lies below it.
+func (c *listCopier) copyTree(ctx context.Context, listed escaped, name string) {
+	if ctx.Err() != nil {
+		return
+	}
+	switch info, err := c.from.Lstat(name); {
+	case err != nil:
+		c.record(name, err)
+	case info.IsDir():
+		entries, err := readNames(c.from, name)
+		c.record(name, cmp.Or(err, c.createDir(name)))
+		for _, entry := range entries {
+			c.copyTree(ctx, listed, path.Join(name, entry))
+		}
+	case info.Mode().IsRegular(), info.Mode().Type() == fs.ModeSymlink:
+		c.group.Go(func() error {
+			c.record(name, c.copyName(name, info))
+			return nil
+		})
+	default:
+		// One pattern covers all special files below the listed path.
+		c.leave(listed)
+	}
+}
+
+// record notes a failure, unless err is nil.
+func (c *listCopier) record(name string, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil {
-		c.failed[rel] = err
-	} else if !done {
-		c.rest = append(c.rest, rel)
+		c.failed[escaped(name)] = err
 	}
+}
+
+func (c *listCopier) leave(rel escaped) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.rest[rel] = true
 }
 
 // hasDir reports whether the backup has a directory at a path without symbolic links.
@@ -104,43 +171,75 @@ func (c *listCopier) hasDir(dir string) (bool, error) {
 	return c.isDir[dir], nil
 }
 
-// copyIfPlain reports whether restic has nothing left to do for a path.
-func (c *listCopier) copyIfPlain(name string) (bool, error) {
-	info, err := c.from.Lstat(name)
-	if errors.Is(err, fs.ErrNotExist) {
-		return true, nil
-	} else if err != nil || !info.Mode().IsRegular() || info.Sys().(*syscall.Stat_t).Nlink > 1 {
-		return false, err
+// copyName copies a symbolic link or a regular file, or links to an earlier copy of that file.
+func (c *listCopier) copyName(name string, info fs.FileInfo) error {
+	st := info.Sys().(*syscall.Stat_t)
+	if !info.Mode().IsRegular() {
+		return c.copySymlink(name)
+	} else if st.Nlink <= 1 {
+		return c.copyFile(name, info)
+	}
+	key := linkKey{st.Ino, st.Size, st.Ctim.Nano()}
+	c.mu.Lock()
+	first := c.linked[key]
+	if first == nil {
+		first = &linkedFile{name, sync.OnceValue(func() error { return c.copyFile(name, info) })}
+		c.linked[key] = first
+	}
+	c.mu.Unlock()
+	if err := first.copy(); err != nil || first.name == name {
+		return err
 	}
 	if err := c.createDir(path.Dir(name)); err != nil {
-		return false, err
+		return err
+	}
+	return c.to.Link(first.name, name)
+}
+
+func (c *listCopier) copySymlink(name string) error {
+	target, err := c.from.Readlink(name)
+	if err == nil {
+		err = c.createDir(path.Dir(name))
+	}
+	if err == nil {
+		err = c.to.Symlink(target, name)
+	}
+	if err != nil {
+		return err
+	}
+	return c.copyAttrsOf(name)
+}
+
+func (c *listCopier) copyFile(name string, info fs.FileInfo) error {
+	if err := c.createDir(path.Dir(name)); err != nil {
+		return err
 	}
 	src, err := c.from.Open(name)
 	if err != nil {
-		return false, err
+		return err
 	}
 	defer src.Close()
 	dst, err := c.to.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return false, err
+		return err
 	}
 	if err = copySparse(dst, src, info.Size()); err == nil {
-		err = c.copyAttrs(name, dst, src)
+		err = copyAttrs(dst, src)
 	}
-	return true, errors.Join(err, dst.Close())
+	return errors.Join(err, dst.Close())
 }
 
 func (c *listCopier) createDir(dir string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.parents[dir] {
+	if c.dirs[dir] {
 		return nil
 	}
 	if err := c.to.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	for ; !c.parents[dir]; dir = path.Dir(dir) {
-		c.parents[dir] = true
+	for ; !c.dirs[dir]; dir = path.Dir(dir) {
+		c.dirs[dir] = true
 	}
 	return nil
 }
@@ -160,52 +259,62 @@ func copySparse(dst *os.File, src io.Reader, size int64) error {
 	return dst.Truncate(size)
 }
 
-func (c *listCopier) copyDirAttrs(dir string) error {
-	src, err := c.from.Open(dir)
+// copyAttrsOf copies the attributes of a directory or a symbolic link.
+func (c *listCopier) copyAttrsOf(name string) error {
+	src, err := c.from.OpenFile(name, unix.O_PATH|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return err
 	}
 	defer src.Close()
-	dst, err := c.to.Open(dir)
+	dst, err := c.to.OpenFile(name, unix.O_PATH|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return err
 	}
-	return errors.Join(c.copyAttrs(dir, dst, src), dst.Close())
+	defer dst.Close()
+	if err := copyAttrs(dst, src); err != nil {
+		return fmt.Errorf("attributes of %q: %w", name, err)
+	}
+	return nil
 }
+
+// procPath returns a path that leads to an open file itself, even if that is a symbolic link.
+func procPath(f *os.File) string { return fmt.Sprint("/proc/self/fd/", f.Fd()) }
 
 // copyAttrs copies all attributes. The order matters: a new owner drops the set-ID bits and the
 // capabilities, and an ACL changes the mode.
-func (c *listCopier) copyAttrs(name string, dst, src *os.File) error {
+func copyAttrs(dst, src *os.File) error {
 	info, err := src.Stat()
 	if err != nil {
 		return err
 	}
-	st := info.Sys().(*syscall.Stat_t)
-	if err := dst.Chown(int(st.Uid), int(st.Gid)); err != nil {
-		return err
+	st, to := info.Sys().(*syscall.Stat_t), procPath(dst)
+	if err := unix.Chown(to, int(st.Uid), int(st.Gid)); err != nil {
+		return os.NewSyscallError("chown", err)
 	}
-	if err := copyXattrs(int(dst.Fd()), int(src.Fd())); err != nil {
-		return fmt.Errorf("extended attributes of %q: %w", name, err)
+	if err := copyXattrs(to, procPath(src)); err != nil {
+		return fmt.Errorf("extended attributes: %w", err)
 	}
-	if err := dst.Chmod(info.Mode()); err != nil {
-		return err
+	if info.Mode().Type() != fs.ModeSymlink {
+		if err := unix.Chmod(to, st.Mode&^unix.S_IFMT); err != nil {
+			return os.NewSyscallError("chmod", err)
+		}
 	}
-	return c.to.Chtimes(name, time.Unix(st.Atim.Unix()), info.ModTime())
+	return os.NewSyscallError("utimensat", syscall.UtimesNano(to, []syscall.Timespec{st.Atim, st.Mtim}))
 }
 
-func copyXattrs(dst, src int) error {
-	if n, err := unix.Flistxattr(src, nil); err != nil || n == 0 {
+func copyXattrs(dst, src string) error {
+	if n, err := unix.Listxattr(src, nil); err != nil || n == 0 {
 		return err
 	}
 	buf := make([]byte, maxXattrBytes)
-	n, err := unix.Flistxattr(src, buf)
+	n, err := unix.Listxattr(src, buf)
 	if err != nil {
 		return err
 	}
 	for name := range strings.SplitSeq(strings.TrimSuffix(string(buf[:n]), "\x00"), "\x00") {
-		n, err := unix.Fgetxattr(src, name, buf)
+		n, err := unix.Getxattr(src, name, buf)
 		if err == nil {
-			err = unix.Fsetxattr(dst, name, buf[:n], 0)
+			err = unix.Setxattr(dst, name, buf[:n], 0)
 		}
 		if err != nil {
 			return fmt.Errorf("%q: %w", name, err)

@@ -276,7 +276,8 @@ func (r *restoration) download(ctx context.Context, root cfs.Ino, seeded bool) e
 	var filesErr error // It is returned only if the other files are sound.
 	err := r.withMount(fuse.Options{Root: root}, func() error {
 		if r.selection != nil {
-			to.IncludeFile = filepath.Join(r.dir, patternsName)
+			// The destination holds only what writePatterns has copied.
+			to.IncludeFile, to.KeepExisting = filepath.Join(r.dir, patternsName), true
 			if err := r.writePatterns(ctx, to.IncludeFile); err != nil {
 				return err
 			}
@@ -319,7 +320,7 @@ func (r *restoration) writePatterns(ctx context.Context, file string) error {
 			r.job.Restic.Warn(fmt.Sprintf("cannot restore %q: %v", dirsettings.Resolve(r.result.Backup.Path, rel), err))
 			r.damaged.addPath(rel)
 		}
-		return os.WriteFile(file, includePatterns(c.rest), 0o600)
+		return os.WriteFile(file, includePatterns(slices.Collect(maps.Keys(c.rest))), 0o600)
 	})
 }
 

@@ -22,11 +22,10 @@ import (
 )
 
 const (
-	// MaxPaths bounds a list. restic compares each name that it visits with every listed path that
-	// is not a regular file with one name.
-	MaxPaths = 100_000
+	// MaxPaths bounds a list, which a restore keeps in memory.
+	MaxPaths = 1_000_000
 	// maxBytes bounds the input, and maxPathBytes one path.
-	maxBytes     = 64 << 20
+	maxBytes     = 256 << 20
 	maxPathBytes = 4096
 )
 

@@ -270,6 +270,8 @@ type Destination struct {
 	Dir         string
 	IncludeFile string // the path of a PatternFile, or empty for all files
 	Delete      bool   // remove the files in Dir that the snapshot lacks
+	// KeepExisting restores only the files that Dir lacks, and the attributes of directories.
+	KeepExisting bool
 	// NoLock makes read access enough, but the restore fails if the repository is pruned meanwhile.
 	NoLock bool
 	// Failed, if set, receives the path in the snapshot of each file that restic could not restore, in
@@ -283,6 +285,9 @@ func (r *Repository) Restore(ctx context.Context, id string, to Destination) err
 	args := []string{"restore", "--json", "--sparse", fmt.Sprint("--no-lock=", to.NoLock), fmt.Sprint("--delete=", to.Delete), "--target=" + to.Dir, id}
 	if to.IncludeFile != "" {
 		args = append(args, "--include-file="+to.IncludeFile)
+	}
+	if to.KeepExisting {
+		args = append(args, "--overwrite=never")
 	}
 	reported := 0
 	r.failed = func(item string) {
