@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 	"unicode/utf8"
 
 	"github.com/claudefs/claudefs/admin/internal/conn"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/printable"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -195,6 +197,8 @@ type Pairing struct {
 	Expires time.Time `json:"expires,omitzero"`
 	Site    string    `json:"site"`
 	Peer    string    `json:"peer,omitempty"`
+	// Warning is a line for people if the token would replace a peer that is connected.
+	Warning string `json:"warning,omitempty"`
 }
 
 // Pair returns a token with which an empty site can join this one. If opt has such a token, Pair
@@ -223,7 +227,7 @@ func (c *Client) Pair(ctx context.Context, opt PairOptions) (*Pairing, error) {
 	}
 	s := newReplicationStatus(reply.Status)
 	if opt.Token == "" {
-		return &Pairing{Token: reply.Token, Expires: s.TokenExpires, Site: s.Site}, nil
+		return &Pairing{Token: reply.Token, Expires: s.TokenExpires, Site: s.Site, Warning: s.replacementWarning()}, nil
 	}
 	for start := time.Now(); ; {
 		switch {
@@ -241,6 +245,19 @@ func (c *Client) Pair(ctx context.Context, opt PairOptions) (*Pairing, error) {
 			return nil, err
 		}
 	}
+}
+
+// replacementWarning says what a pairing token would do to a peer that is connected.
+func (s *ReplicationStatus) replacementWarning() string {
+	// A pause or a hold hides the connection in the site's state. The incoming direction then shows
+	// it, because only the peer's report can tell the lag.
+	flowing := s.State == ReplicationStreaming || s.State == ReplicationSyncing
+	reported := s.PeerPaused || s.PeerReadOnly || slices.Contains([]string{"current", "behind", "sync-pending"}, s.Incoming.State)
+	if !flowing && !reported {
+		return ""
+	}
+	return printable.Quote(s.Peer) + " is connected, so it is not lost. A site that uses this token takes its place: " +
+		"replication with the present one then ends, and its unsent changes never arrive. If that is not intended, let the token expire."
 }
 
 // agreedSite returns the site ID and the conduit's address that the servers were started with, once

@@ -102,6 +102,9 @@ func (f *adminFlags) pairCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if p.Warning != "" {
+			cmd.PrintErrln("warning:", p.Warning)
+		}
 		return r.PrintLine(p, cmp.Or(p.Token, fmt.Sprintf(`Site %s is paired with %s. Follow the initial sync with "cfs admin replication status".`, p.Site, p.Peer)))
 	})
 	cmd.Long, cmd.Example = pairHelp, pairExample

@@ -172,8 +172,12 @@ func testReplication(t *testing.T) {
 		step(east, west)
 	}
 
+	west.admin(0, "warning: east is connected", "replication pair --replace")
 	east.stop()
 	west.awaitState(admin.ReplicationDisconnected)
+	if p := adminJSON[admin.Pairing](west, "replication pair --replace"); p.Warning != "" {
+		t.Errorf("the peer is down, but the warning is %q", p.Warning)
+	}
 	west.admin(0, "replication with east is disconnected", "status")
 	west.admin(1, "if it is lost or already unpaired, pass --force", "replication unpair")
 	west.write("/while-lost", "kept")
