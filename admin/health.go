@@ -323,8 +323,12 @@ func (h *Health) checkDevices(v *survey) {
 		var ids []string
 		explained := true
 		for _, d := range devices {
-			if c.applies(&d) {
-				ids, explained = append(ids, d.ID.String()), explained && v.explainsDevice(&d, reports[d.ID], full)
+			if !c.applies(&d) {
+				continue
+			}
+			ids, explained = append(ids, d.ID.String()), explained && v.explainsDevice(&d, reports[d.ID], full)
+			if d.Leaving() && v.loss.blocks(d.ID) {
+				c.step = stepLostStripes
 			}
 		}
 		switch more := len(ids) - maxNamedDevices; {

@@ -52,6 +52,11 @@ func (l *dataLoss) includes(id cfs.PGID) bool {
 	return found && l.level != lostNothing
 }
 
+// blocks reports whether lost stripes may keep the job of a device from ending.
+func (l *dataLoss) blocks(id cfs.DeviceID) bool {
+	return l.level != lostNothing && slices.ContainsFunc(l.groups, func(g lossyGroup) bool { return g.holds(id) })
+}
+
 // checkLoss reports lost data. The sizes are those of whole groups, so they are upper bounds.
 func (h *Health) checkLoss(v *survey) {
 	var bytes uint64

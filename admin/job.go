@@ -145,6 +145,7 @@ func (c *Client) changeJob(ctx context.Context, id cfs.DeviceID, verb wire.Verb,
 // if it exists, and otherwise whether the work is complete without one.
 func (c *Client) waitJob(ctx context.Context, id cfs.DeviceID, opt Options, awaited func(*conn.State) (*cfs.Job, bool)) error {
 	var meter rateMeter
+	stall := stallWatch{conn: c.conn()}
 	return c.conn().Watch(ctx, func(s *conn.State) (bool, error) {
 		switch j, complete := awaited(s); {
 		case j == nil && complete, j != nil && j.State == cfs.JobDone:
@@ -157,6 +158,7 @@ func (c *Client) waitJob(ctx context.Context, id cfs.DeviceID, opt Options, awai
 			now := time.Now()
 			job := newJob(j, now, meter.observe(j.DoneBytes, now))
 			opt.report(Progress{Text: fmt.Sprintf("%v of %v", j.Kind, id), Done: j.DoneBytes, Total: j.TotalBytes, Job: &job})
+			return false, stall.check(ctx, s, *j)
 		}
 		return false, nil
 	})

@@ -94,6 +94,13 @@ func (g *lossyGroup) lacksSlots() bool { return g.gone+len(g.partial) > int(g.Ge
 // allLost reports whether every stripe of the group is lost.
 func (g *lossyGroup) allLost() bool { return g.gone > int(g.Geometry.M) }
 
+// holds reports whether a slot of the group is on a device, or has yet to be moved from it.
+func (g *lossyGroup) holds(id cfs.DeviceID) bool {
+	return slices.ContainsFunc(g.Slots, func(s cfs.Slot) bool {
+		return s.Device == id || s.Filling && s.Source == id
+	})
+}
+
 // errTooManyRequests ends a search that has used up its budget.
 var errTooManyRequests = errors.New("too many requests")
 

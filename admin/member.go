@@ -113,6 +113,7 @@ func (c *Client) changeMember(ctx context.Context, opt Options, m memberChange) 
 	if !opt.Wait {
 		return &NodeChange{Node: m.node, Other: m.other, Text: text}, nil
 	}
+	stall := stallWatch{conn: c.conn()}
 	err = c.conn().Watch(ctx, func(s *conn.State) (bool, error) {
 		switch complete, active := m.poll(s); {
 		case complete:
@@ -121,13 +122,15 @@ func (c *Client) changeMember(ctx context.Context, opt Options, m memberChange) 
 			return false, cfs.Errorf("", cfs.Canceled, "the change was cancelled while %s", m.activity)
 		}
 		p := Progress{Text: m.activity}
+		var jobs []cfs.Job
 		for _, j := range s.Map.Jobs {
 			if m.verb == wire.VerbNodeDrain && j.Device.Node() == m.node {
 				p.Done, p.Total = p.Done+j.DoneBytes, p.Total+j.TotalBytes
+				jobs = append(jobs, j)
 			}
 		}
 		opt.report(p)
-		return false, nil
+		return false, stall.check(ctx, s, jobs...)
 	})
 	if err != nil {
 		return nil, err

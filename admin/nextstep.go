@@ -12,9 +12,10 @@ import (
 
 // The next steps that replace the action of a check.
 const (
-	stepAllReasons = `"cfs admin status --json" lists all problems and warnings.`
-	stepOldBackups = "When the job makes no more progress, take a new backup and remove the older ones."
-	stepCrowded    = `Keep all devices up and leave free space in every domain. Rebalance jobs, which "cfs admin job list" shows, move the shards.`
+	stepAllReasons  = `"cfs admin status --json" lists all problems and warnings.`
+	stepOldBackups  = "When the job makes no more progress, take a new backup and remove the older ones."
+	stepLostStripes = `The job rebuilds what it can, and ends when no file, snapshot or metadata backup refers to lost data: see "cfs admin lost".`
+	stepCrowded     = `Keep all devices up and leave free space in every domain. Rebalance jobs, which "cfs admin job list" shows, move the shards.`
 )
 
 // action returns the usual next step for a check.

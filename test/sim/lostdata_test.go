@@ -106,6 +106,14 @@ func TestLossEndsWithItsFilesAndSnapshots(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		s.awaitAdvice(admin.Critical, "cfs admin lost")
+		// The rebuild cannot end, and neither waiting nor more space would change that.
+		_, err := s.Admin.RemoveDevice(ctx, cfs.MakeDeviceID(1, 1), admin.Options{Wait: true})
+		if cfs.KindOf(err) != cfs.IO || !strings.Contains(err.Error(), "cfs admin lost") {
+			r.violated("the wait for the rebuild returns %v", err)
+		}
+		if reasons := fmt.Sprint(s.status().Health.Reasons); !strings.Contains(reasons, "The job rebuilds what it can") {
+			r.violated("the status says %s", reasons)
+		}
 
 		s.put("large", content(2, 0, 4<<20))
 		s.awaitAdvice(admin.Degraded, "delete the snapshots")
