@@ -123,7 +123,8 @@ func (x situation) describeCondition(s *wirepb.ReplicationStatus) {
 	}
 	if s.Restored && !x.ReadOnly {
 		alarm(s.Site+" was taken back in time, and takes no writes until it has synced from "+s.Peer,
-			`wait for the sync, or run "cfs admin replication promote --force"`)
+			"wait for the sync; only if "+s.Peer+` is lost, run "cfs admin replication promote --force", `+
+				"because writes to outdated files then displace its newer versions")
 	}
 }
 
