@@ -24,6 +24,9 @@ type Encryption struct {
 	// FirstGroup is the lowest ID of a group that may be writable. A recovery raises it, so that new
 	// stripes never share a group or a key stream with those of another history.
 	FirstGroup PGID
+	// ReserveBytes is the free space, in bytes of file data, that the rotation to Key leaves to users.
+	// It is fixed when the rotation begins. It is 0 if it was not recorded (LevelContainment).
+	ReserveBytes uint64
 }
 
 // MayWrite reports whether a group may take new stripes.

@@ -86,6 +86,9 @@ const (
 	// Superseded is a buffered change that conflicts with one that another client made during the
 	// session's absence.
 	Superseded
+	// Expired is a command that was withdrawn, because its deadline had passed or its caller had given
+	// up. It has not taken effect, and never will.
+	Expired
 
 	kindEnd
 )
@@ -146,6 +149,7 @@ var kinds = [kindEnd]kindInfo{
 	QuotaExceeded: {"quota_exceeded", "disk quota exceeded", syscall.EDQUOT},
 	Absent:        {"absent", "session is not admitted after its absence", syscall.EIO},
 	Superseded:    {"superseded", "changed by another client while this one was cut off", syscall.EIO},
+	Expired:       {"expired", "withdrawn before it took effect", syscall.ETIMEDOUT},
 }
 
 // Valid reports that k is a kind of this version.

@@ -68,6 +68,8 @@ type Token struct {
 	ExtraUses uint32 // enrolments that are left after the next one
 	Label     string
 	Grant     GrantID // confines a client
+
+	Service string // that a gateway may take (LevelContainment)
 }
 
 // Enrolled is a key that a certificate was signed for, when its token was used.
@@ -79,6 +81,8 @@ type Enrolled struct {
 	AtNS  int64
 	Grant GrantID
 	Token string // its ID, from LevelPolicies on
+
+	Service string // that of its token
 }
 
 // KeyDigits is the length of a key's id: the first 16 bytes of the SHA-256 of the public key

@@ -61,7 +61,8 @@ const (
 	// LevelSharedPolicies adds the versions with which quotas and grants replicate, and revocations
 	// that outlast tokens.
 	LevelSharedPolicies
-	// LevelContainment gives each command one small budget for deleting rows.
+	// LevelContainment gives each command one small budget for deleting rows. It adds fences of single
+	// users, deadlines of commands, services, Lock.Flock and CreatedIno.
 	LevelContainment
 
 	// MaxLevel is the highest level that this build supports.

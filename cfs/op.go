@@ -148,8 +148,9 @@ const (
 	OpSetBackup
 	// OpDropBackup forgets a backup {Index: its ID}. OpReap frees the stripes that only it retained.
 	OpDropBackup
-	// OpAddDataKey stores a key and makes it the current one {Value: DataKey.Secret}. NoSpace is
-	// MaxDataKeys. With {Index: a KeyID} it only replaces the secret of that key.
+	// OpAddDataKey stores a key and makes it the current one {Value: DataKey.Secret, Attr.Size:
+	// Encryption.ReserveBytes}. NoSpace is MaxDataKeys. With {Index: a KeyID} it only replaces the
+	// secret of that key.
 	OpAddDataKey
 	// OpSetReplication replaces the site's replication configuration {Value}. The Value of this and the
 	// next three operations is described in docs/dev/format/replication.md.
@@ -198,6 +199,8 @@ const (
 	// OpMergePolicy stores quotas and grants' versions that were merged with the other site's {Ino:
 	// the root of the quotas' volume, Value: a repl.PolicyUpdate}.
 	OpMergePolicy
+	// OpService takes a service, or changes its records {Name, Flags: a ServiceStep, and its fields}.
+	OpService
 	opKindEnd
 )
 
@@ -333,6 +336,22 @@ type Command struct {
 	Absence uint64
 	Cred    Cred
 	Ops     []Op
+	// Deadline, unless it is zero, is when the leader withdraws the command instead of proposing it
+	// (LevelContainment).
+	Deadline LeaderTime
+}
+
+// Withdrawal returns the empty command that takes the place of c. Whichever of the two enters the log
+// first takes effect, and the other gets its reply.
+func (c *Command) Withdrawal() *Command {
+	return &Command{Session: c.Session, Seq: c.Seq, LowWater: c.LowWater, Floor: c.Floor, Absence: c.Absence}
+}
+
+// LeaderTime is a time by the clock of the leader of one Raft term. Times of different terms cannot
+// be compared.
+type LeaderTime struct {
+	Term uint64
+	NS   int64
 }
 
 // Result is the outcome of one operation: the inode that it made or changed,

@@ -9,7 +9,7 @@ var queryNames = [queryKindEnd]string{
 	QueryVolumes: "volumes", QuerySnapshots: "snapshots", QuerySchedules: "schedules", QueryBackups: "backups", QueryScan: "scan",
 	QueryRelocations: "relocations", QueryInodes: "inodes", QueryLookupFold: "lookupfold",
 	QueryRetain: "retain", QueryLeaseRange: "leaserange", QueryRevoked: "revoked", QueryGrants: "grants", QueryOwnerQuotas: "ownerquotas",
-	QueryGroupRows: "grouprows",
+	QueryGroupRows: "grouprows", QueryService: "servicerecords",
 }
 
 // String is the query's name, "unknown" for none of this version.

@@ -118,6 +118,7 @@ var opRules = [opKindEnd]opRule{
 	OpAcquireFile: {"acquire_file", BySession, LevelDelegations, RecallsAttr},
 	OpSetMute:     {"set_mute", ByLeader, LevelMutes, RecallsNothing},
 	OpMergePolicy: {"merge_policy", ByLeader, LevelSharedPolicies, recallsInode},
+	OpService:     {"service", BySession, LevelContainment, RecallsNothing},
 }
 
 func (k OpKind) rule() opRule {

@@ -8,7 +8,7 @@ type QueryKind uint8
 const (
 	// QueryLookup finds a name {Dir, Name}: Attr is the inode's, Dir the parent's.
 	QueryLookup QueryKind = iota + 1
-	// QueryGetAttr {Ino}.
+	// QueryGetAttr {Ino}. With {Session, Open}, the session keeps the inode from now on; see Ino.Kept.
 	QueryGetAttr
 	// QueryReadDir lists names after Name {Dir, Name: "" for the start, Limit, WithAttrs, ByCookie,
 	// RecallIdle, Names}.
@@ -108,6 +108,9 @@ const (
 	// QueryRetain leases the content of open files again {Session, Epoch, Inos}: Ahead has the
 	// attributes of those that it has leased. It may precede the first heartbeat of the epoch.
 	QueryRetain
+	// QueryService lists the records of the service {Name, Names: the record to continue after, if
+	// any; Limit}: Names.
+	QueryService
 	queryKindEnd
 )
 

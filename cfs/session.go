@@ -1,6 +1,9 @@
 package cfs
 
-// LockKind is the family of a lock. Locks of different families do not meet.
+import "math"
+
+// LockKind is the family of a lock. Locks of different families do not meet, except through
+// Lock.Flock.
 type LockKind uint8
 
 // The families of locks.
@@ -28,13 +31,20 @@ type Lock struct {
 	Start, End uint64
 	PID        uint32    // for F_GETLK
 	Session    SessionID // whose it is; in an operation the command's session counts
+	// Flock makes a LockPosix of the whole file conflict with locks of kind LockFlock too, because NFS
+	// sends both kinds in that form. It ends when the lock is split (LevelContainment).
+	Flock bool `json:",omitzero"`
 }
+
+// CoversFile reports whether a lock reaches from the start of a file to the largest offset.
+func (l Lock) CoversFile() bool { return l.Start == 0 && l.End >= math.MaxInt64 }
 
 // MaxLockEnd is the End of a lock that goes to the end of the file, wherever that is.
 const MaxLockEnd = ^uint64(0)
 
 // Without is what is left of a lock without the bytes of another: nothing, one part, or two.
 func (l Lock) Without(o *Lock) (left []Lock) {
+	l.Flock = l.Flock && (l.End < o.Start || o.End < l.Start)
 	if l.Start < o.Start {
 		before := l
 		before.End = min(l.End, o.Start-1)

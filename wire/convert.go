@@ -170,8 +170,16 @@ func CommandToPB(c *cfs.Command) *wirepb.Command {
 	return &wirepb.Command{
 		Session: uint64(c.Session), Seq: c.Seq, LowWater: c.LowWater, Floor: c.Floor, Absence: c.Absence,
 		Uid: c.Cred.UID, Gid: c.Cred.GID, Groups: c.Cred.Groups, Enforce: c.Cred.Enforce,
-		Ops: list(c.Ops, opToPB),
+		Ops: list(c.Ops, opToPB), Deadline: LeaderTimeToPB(c.Deadline),
 	}
+}
+
+// LeaderTimeToPB returns nil for the zero time.
+func LeaderTimeToPB(t cfs.LeaderTime) *wirepb.LeaderTime {
+	if t == (cfs.LeaderTime{}) {
+		return nil
+	}
+	return &wirepb.LeaderTime{Term: t.Term, Ns: t.NS}
 }
 
 // CommandFromPB checks a message and is the command in it; the error says what is wrong: cfs.BadRequest, or for names and
@@ -195,6 +203,8 @@ func CommandFromPB(m *wirepb.Command) (*cfs.Command, error) {
 		Session: cfs.SessionID(m.GetSession()), Seq: m.GetSeq(), LowWater: m.GetLowWater(), Floor: m.GetFloor(), Absence: m.GetAbsence(),
 		Cred: credFromPB(m.GetUid(), m.GetGid(), m.GetGroups(), m.GetEnforce()),
 		Ops:  list(m.GetOps(), r.operation),
+
+		Deadline: cfs.LeaderTime{Term: m.GetDeadline().GetTerm(), NS: m.GetDeadline().GetNs()},
 	}
 	if r.err != nil {
 		return nil, r.err

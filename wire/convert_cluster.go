@@ -101,7 +101,7 @@ func MapToPB(m *cfs.Map) *wirepb.Map {
 	}
 	return &wirepb.Map{
 		Identity: identity, Settings: settingsToPB(m.Settings),
-		DataKey: uint32(m.Encryption.Key), FirstWritableGroup: uint32(m.Encryption.FirstGroup),
+		DataKey: uint32(m.Encryption.Key), FirstWritableGroup: uint32(m.Encryption.FirstGroup), RotationReserveBytes: m.Encryption.ReserveBytes,
 		VolumesVersion: m.Volumes.Version, Quotas: m.Volumes.Quotas, AccessVersion: m.Access.Version, UnlistedRevoked: m.Access.Revoked,
 		OwnerQuotas: m.Volumes.OwnerQuotas, Confinement: confinementToPB(m.Confinement),
 		ClusterId: validUTF8(m.ClusterID), Version: m.Version,
@@ -137,7 +137,7 @@ func (r *refusal) clusterMap(m *wirepb.Map) *cfs.Map {
 	copy(identity[:], m.GetIdentity())
 	return &cfs.Map{
 		Identity: identity, Settings: r.settings(m.GetSettings()),
-		Encryption:  cfs.Encryption{Key: cfs.KeyID(m.GetDataKey()), FirstGroup: cfs.PGID(m.GetFirstWritableGroup())},
+		Encryption:  cfs.Encryption{Key: cfs.KeyID(m.GetDataKey()), FirstGroup: cfs.PGID(m.GetFirstWritableGroup()), ReserveBytes: m.GetRotationReserveBytes()},
 		Volumes:     cfs.VolumeSummary{Version: m.GetVolumesVersion(), Quotas: m.GetQuotas(), OwnerQuotas: m.GetOwnerQuotas()},
 		Confinement: r.confinement(m.GetConfinement()),
 		Access:      cfs.AccessSummary{Version: m.GetAccessVersion(), Revoked: m.GetUnlistedRevoked()},

@@ -13,7 +13,7 @@ func lockToPB(l cfs.Lock) *wirepb.Lock {
 	if l == (cfs.Lock{}) {
 		return nil
 	}
-	return &wirepb.Lock{Kind: uint32(l.Kind), Type: uint32(l.Type), Owner: l.Owner, Start: l.Start, End: l.End, Pid: l.PID, Session: uint64(l.Session)}
+	return &wirepb.Lock{Kind: uint32(l.Kind), Type: uint32(l.Type), Owner: l.Owner, Start: l.Start, End: l.End, Pid: l.PID, Session: uint64(l.Session), Flock: l.Flock}
 }
 
 // lock takes the zero Lock for nil.
@@ -24,7 +24,7 @@ func (r *refusal) lock(m *wirepb.Lock) cfs.Lock {
 	r.check(m.Kind >= uint32(cfs.LockPosix) && m.Kind <= uint32(cfs.LockFlock), "unknown lock kind %d", m.Kind)
 	r.check(m.Type <= uint32(cfs.LockWrite), "unknown lock type %d", m.Type)
 	r.check(m.Start <= m.End, "invalid lock range %d to %d", m.Start, m.End)
-	return cfs.Lock{Kind: cfs.LockKind(m.Kind), Type: cfs.LockType(m.Type), Owner: m.Owner, Start: m.Start, End: m.End, PID: m.Pid, Session: cfs.SessionID(m.Session)}
+	return cfs.Lock{Kind: cfs.LockKind(m.Kind), Type: cfs.LockType(m.Type), Owner: m.Owner, Start: m.Start, End: m.End, PID: m.Pid, Session: cfs.SessionID(m.Session), Flock: m.Flock}
 }
 
 // LockFromPB checks a message and is the lock in it.
@@ -96,11 +96,11 @@ func (r *refusal) ca(m *wirepb.CA) cfs.CA {
 
 // TokenToPB is nil for the zero Token.
 func TokenToPB(t *cfs.Token) *wirepb.Token {
-	if t.ID == "" && len(t.Hash) == 0 && t.Role == 0 && t.ExpiresNS == 0 && t.ExtraUses == 0 && t.Label == "" && t.Grant == 0 {
+	if t.ID == "" && len(t.Hash) == 0 && t.Role == 0 && t.ExpiresNS == 0 && t.ExtraUses == 0 && t.Label == "" && t.Grant == 0 && t.Service == "" {
 		return nil
 	}
 	return &wirepb.Token{Id: nameToPB(t.ID), Hash: t.Hash, Role: uint32(t.Role), ExpiresNs: t.ExpiresNS,
-		ExtraUses: t.ExtraUses, Label: nameToPB(t.Label), Grant: uint64(t.Grant)}
+		ExtraUses: t.ExtraUses, Label: nameToPB(t.Label), Grant: uint64(t.Grant), Service: nameToPB(t.Service)}
 }
 
 // enrolledToPB is nil for the zero Enrolled.
@@ -108,18 +108,19 @@ func enrolledToPB(e cfs.Enrolled) *wirepb.Enrolled {
 	if e == (cfs.Enrolled{}) {
 		return nil
 	}
-	return &wirepb.Enrolled{Key: nameToPB(e.Key), Role: uint32(e.Role), Node: uint32(e.Node), Name: nameToPB(e.Name), AtNs: e.AtNS, Grant: uint64(e.Grant), Token: nameToPB(e.Token)}
+	return &wirepb.Enrolled{Key: nameToPB(e.Key), Role: uint32(e.Role), Node: uint32(e.Node), Name: nameToPB(e.Name), AtNs: e.AtNS, Grant: uint64(e.Grant), Token: nameToPB(e.Token), Service: nameToPB(e.Service)}
 }
 
 func (r *refusal) enrolled(m *wirepb.Enrolled) cfs.Enrolled {
 	r.check(m.GetRole() <= uint32(cfs.MaxRole), "unknown role %d", m.GetRole())
 	return cfs.Enrolled{Key: r.label("key", m.GetKey()), Role: cfs.Role(m.GetRole()), Node: cfs.NodeID(r.narrow16("node id", m.GetNode())),
-		Name: r.label("name", m.GetName()), AtNS: m.GetAtNs(), Grant: cfs.GrantID(m.GetGrant()), Token: r.label("token", m.GetToken())}
+		Name: r.label("name", m.GetName()), AtNS: m.GetAtNs(), Grant: cfs.GrantID(m.GetGrant()), Token: r.label("token", m.GetToken()),
+		Service: r.label("service", m.GetService())}
 }
 
 func (r *refusal) token(m *wirepb.Token) cfs.Token {
 	r.check(m.GetRole() <= uint32(cfs.MaxRole), "unknown role %d", m.GetRole())
 	r.check(len(m.GetHash()) <= MaxSecret, "invalid hash length %d", len(m.GetHash()))
 	return cfs.Token{ID: r.label("token", m.GetId()), Hash: some(m.GetHash()), Role: cfs.Role(m.GetRole()), ExpiresNS: m.GetExpiresNs(),
-		ExtraUses: m.GetExtraUses(), Label: r.label("label", m.GetLabel()), Grant: cfs.GrantID(m.GetGrant())}
+		ExtraUses: m.GetExtraUses(), Label: r.label("label", m.GetLabel()), Grant: cfs.GrantID(m.GetGrant()), Service: r.label("service", m.GetService())}
 }

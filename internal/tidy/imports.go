@@ -24,10 +24,10 @@ var importTable = []row{
 	{"test", []string{"..."}, "whole-cluster tests see everything"},
 
 	{"fuse", []string{"internal/loss", "internal/fusehost", "internal/fusermount", "internal/twogen", "internal/planted", "internal/top", "internal/sysmem", "client", "perm", "fuse/filecache", "fuse/internal/...", "bpf", "internal/cachectl", "internal/mountctl", "internal/mountinfo", "internal/mountkeep", "internal/notify", "internal/optrace", "internal/ratelimit", "cfs"}, "a front end stands on the client alone; bpf measures how long requests wait in the kernel"},
-	{"gateway/internal/contact", []string{"cfs"}, "all gateways abandon requests by the same rules"},
-	{"gateway/nfs", []string{"gateway/internal/contact", "internal/resolver", "vfs", "perm", "client", "internal/optrace", "internal/xdr", "internal/durable", "cfs"}, "a gateway translates its protocol into calls of vfs"},
+	{"gateway/internal/contact", []string{"internal/expiry", "cfs"}, "all gateways abandon requests by the same rules"},
+	{"gateway/nfs", []string{"gateway/internal/contact", "internal/expiry", "internal/resolver", "vfs", "perm", "client", "internal/optrace", "internal/xdr", "internal/durable", "cfs"}, "a gateway translates its protocol into calls of vfs"},
 	{"gateway/nfs/internal/nfstest", []string{"admin", "client", "internal/sim/simhost", "internal/sim/simnet", "internal/testkit/testcluster", "cfs"}, "the gateway's tests run against a real server"},
-	{"gateway/s3", []string{"gateway/internal/contact", "vfs", "perm", "client", "internal/optrace", "cfs"}, "a gateway translates its protocol into calls of vfs"},
+	{"gateway/s3", []string{"gateway/internal/contact", "internal/expiry", "vfs", "perm", "client", "internal/optrace", "cfs"}, "a gateway translates its protocol into calls of vfs"},
 	{"sdk", []string{"vfs", "perm", "client", "identity", "pki", "internal/hostport", "cfs"}, "a path layer over vfs, which connects by itself"},
 	{"vfs", []string{"internal/top", "client", "perm", "internal/notify", "cfs"}, "a front end's checks, over the client alone"},
 	{"fuse/filecache", []string{"internal/cachectl", "internal/durable", "internal/notify", "cfs"}, "whole files in a local directory, whoever brings and reads them"},
@@ -54,7 +54,7 @@ var importTable = []row{
 	{"bpf", []string{"internal/latency", "cfs"}, "observation stands beside what it observes"},
 
 	{"identity", []string{"wire", "wire/wirepb", "pki", "internal/durable", "internal/hostfs", "cfs"}, "enrolment needs a connection and a key store, and no session"},
-	{"client", []string{"internal/loss", "internal/rowpack", "internal/top", "internal/twogen", "wire", "wire/wirepb", "ec", "iopath", "identity", "pki", "perm", "client/internal/...", "internal/stride", "internal/boottime", "internal/casefold", "internal/hostfs", "internal/mapdelta", "internal/notify", "internal/optrace", "internal/ratelimit", "internal/chanlock", "internal/planted", "cfs"}, "a client speaks wire: it never reaches into a service"},
+	{"client", []string{"internal/expiry", "internal/loss", "internal/rowpack", "internal/top", "internal/twogen", "wire", "wire/wirepb", "ec", "iopath", "identity", "pki", "perm", "client/internal/...", "internal/stride", "internal/boottime", "internal/casefold", "internal/hostfs", "internal/mapdelta", "internal/notify", "internal/optrace", "internal/ratelimit", "internal/chanlock", "internal/planted", "cfs"}, "a client speaks wire: it never reaches into a service"},
 	{"store", []string{"wire", "wire/wirepb", "nvme", "iopath", "ec", "internal/durable", "internal/optrace", "internal/hostfs", "internal/chanlock", "cfs"}, "services never import each other: node joins them"},
 	{"raftmeta", []string{"internal/healthcheck", "internal/loss", "raftmeta/...", "internal/stride", "wire", "wire/wirepb", "pki", "internal/backup", "internal/boottime", "internal/casefold", "internal/durable", "internal/layout", "internal/mapdelta", "internal/masterkey", "internal/notify", "internal/optrace", "internal/placement", "internal/planted", "internal/sysmem", "internal/ratelimit", "internal/ticket", "internal/top", "internal/units", "internal/upgrade", "internal/version", "internal/hostfs", "internal/chanlock", "cfs"}, "services never import each other: node joins them"},
 	{"raftmeta/kv", []string{"raftmeta/fsm", "internal/ctr", "internal/durable", "internal/masterkey", "internal/hostfs", "cfs"}, "a KV implements what the machine asks for"},

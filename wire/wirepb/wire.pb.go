@@ -73,7 +73,7 @@ func (x AccessKeys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessKeys_Action.Descriptor instead.
 func (AccessKeys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76, 0}
 }
 
 type Backup_Action int32
@@ -128,7 +128,7 @@ func (x Backup_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Backup_Action.Descriptor instead.
 func (Backup_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78, 0}
 }
 
 type Keys_Action int32
@@ -180,7 +180,7 @@ func (x Keys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Keys_Action.Descriptor instead.
 func (Keys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80, 0}
 }
 
 // Hello opens every connection, in both directions.
@@ -1164,6 +1164,7 @@ type Command struct {
 	Enforce       bool                   `protobuf:"varint,8,opt,name=enforce,proto3" json:"enforce,omitempty"`
 	Ops           []*Op                  `protobuf:"bytes,9,rep,name=ops,proto3" json:"ops,omitempty"`
 	Absence       uint64                 `protobuf:"varint,10,opt,name=absence,proto3" json:"absence,omitempty"`
+	Deadline      *LeaderTime            `protobuf:"bytes,11,opt,name=deadline,proto3" json:"deadline,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1268,6 +1269,66 @@ func (x *Command) GetAbsence() uint64 {
 	return 0
 }
 
+func (x *Command) GetDeadline() *LeaderTime {
+	if x != nil {
+		return x.Deadline
+	}
+	return nil
+}
+
+// LeaderTime is a time by the clock of one term's leader.
+type LeaderTime struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Term          uint64                 `protobuf:"varint,1,opt,name=term,proto3" json:"term,omitempty"`
+	Ns            int64                  `protobuf:"varint,2,opt,name=ns,proto3" json:"ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaderTime) Reset() {
+	*x = LeaderTime{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaderTime) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaderTime) ProtoMessage() {}
+
+func (x *LeaderTime) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaderTime.ProtoReflect.Descriptor instead.
+func (*LeaderTime) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *LeaderTime) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *LeaderTime) GetNs() int64 {
+	if x != nil {
+		return x.Ns
+	}
+	return 0
+}
+
 type Result struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Attr          *Attr                  `protobuf:"bytes,1,opt,name=attr,proto3" json:"attr,omitempty"`
@@ -1281,7 +1342,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[8]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1293,7 +1354,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[8]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1306,7 +1367,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{8}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Result) GetAttr() *Attr {
@@ -1357,7 +1418,7 @@ type Reply struct {
 
 func (x *Reply) Reset() {
 	*x = Reply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[9]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1369,7 +1430,7 @@ func (x *Reply) String() string {
 func (*Reply) ProtoMessage() {}
 
 func (x *Reply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[9]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1382,7 +1443,7 @@ func (x *Reply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reply.ProtoReflect.Descriptor instead.
 func (*Reply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{9}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Reply) GetKind() uint32 {
@@ -1471,7 +1532,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[10]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1483,7 +1544,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[10]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1496,7 +1557,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{10}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Query) GetKind() uint32 {
@@ -1811,7 +1872,7 @@ type Scan struct {
 
 func (x *Scan) Reset() {
 	*x = Scan{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[11]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1823,7 +1884,7 @@ func (x *Scan) String() string {
 func (*Scan) ProtoMessage() {}
 
 func (x *Scan) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[11]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1836,7 +1897,7 @@ func (x *Scan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scan.ProtoReflect.Descriptor instead.
 func (*Scan) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{11}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Scan) GetKind() uint32 {
@@ -1871,7 +1932,7 @@ type Subscription struct {
 
 func (x *Subscription) Reset() {
 	*x = Subscription{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[12]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1883,7 +1944,7 @@ func (x *Subscription) String() string {
 func (*Subscription) ProtoMessage() {}
 
 func (x *Subscription) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[12]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1896,7 +1957,7 @@ func (x *Subscription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Subscription.ProtoReflect.Descriptor instead.
 func (*Subscription) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{12}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Subscription) GetId() uint64 {
@@ -1931,7 +1992,7 @@ type StripeRef struct {
 
 func (x *StripeRef) Reset() {
 	*x = StripeRef{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[13]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1943,7 +2004,7 @@ func (x *StripeRef) String() string {
 func (*StripeRef) ProtoMessage() {}
 
 func (x *StripeRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[13]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1956,7 +2017,7 @@ func (x *StripeRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StripeRef.ProtoReflect.Descriptor instead.
 func (*StripeRef) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{13}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *StripeRef) GetPg() uint32 {
@@ -1993,7 +2054,7 @@ type StripeInfo struct {
 
 func (x *StripeInfo) Reset() {
 	*x = StripeInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[14]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2005,7 +2066,7 @@ func (x *StripeInfo) String() string {
 func (*StripeInfo) ProtoMessage() {}
 
 func (x *StripeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[14]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2018,7 +2079,7 @@ func (x *StripeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StripeInfo.ProtoReflect.Descriptor instead.
 func (*StripeInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{14}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *StripeInfo) GetRef() *StripeRef {
@@ -2067,7 +2128,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[15]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2079,7 +2140,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[15]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2092,7 +2153,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{15}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Window) GetIno() uint64 {
@@ -2127,7 +2188,7 @@ type GroupUsage struct {
 
 func (x *GroupUsage) Reset() {
 	*x = GroupUsage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[16]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2139,7 +2200,7 @@ func (x *GroupUsage) String() string {
 func (*GroupUsage) ProtoMessage() {}
 
 func (x *GroupUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[16]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2152,7 +2213,7 @@ func (x *GroupUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupUsage.ProtoReflect.Descriptor instead.
 func (*GroupUsage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{16}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GroupUsage) GetPg() uint32 {
@@ -2189,7 +2250,7 @@ type Dirent struct {
 
 func (x *Dirent) Reset() {
 	*x = Dirent{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[17]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2201,7 +2262,7 @@ func (x *Dirent) String() string {
 func (*Dirent) ProtoMessage() {}
 
 func (x *Dirent) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[17]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2214,7 +2275,7 @@ func (x *Dirent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Dirent.ProtoReflect.Descriptor instead.
 func (*Dirent) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{17}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Dirent) GetName() []byte {
@@ -2264,7 +2325,7 @@ type Statfs struct {
 
 func (x *Statfs) Reset() {
 	*x = Statfs{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[18]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2276,7 +2337,7 @@ func (x *Statfs) String() string {
 func (*Statfs) ProtoMessage() {}
 
 func (x *Statfs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[18]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2289,7 +2350,7 @@ func (x *Statfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Statfs.ProtoReflect.Descriptor instead.
 func (*Statfs) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{18}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Statfs) GetTotalBytes() uint64 {
@@ -2332,7 +2393,7 @@ type Freed struct {
 
 func (x *Freed) Reset() {
 	*x = Freed{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2344,7 +2405,7 @@ func (x *Freed) String() string {
 func (*Freed) ProtoMessage() {}
 
 func (x *Freed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2357,7 +2418,7 @@ func (x *Freed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freed.ProtoReflect.Descriptor instead.
 func (*Freed) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{19}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Freed) GetPos() uint64 {
@@ -2439,7 +2500,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2451,7 +2512,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2464,7 +2525,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{20}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Answer) GetKind() uint32 {
@@ -2778,7 +2839,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2790,7 +2851,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2803,7 +2864,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{21}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Quota) GetBytes() uint64 {
@@ -2839,7 +2900,7 @@ type Volume struct {
 
 func (x *Volume) Reset() {
 	*x = Volume{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2851,7 +2912,7 @@ func (x *Volume) String() string {
 func (*Volume) ProtoMessage() {}
 
 func (x *Volume) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2864,7 +2925,7 @@ func (x *Volume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Volume.ProtoReflect.Descriptor instead.
 func (*Volume) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{22}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Volume) GetId() uint32 {
@@ -2960,7 +3021,7 @@ type DirSnapshot struct {
 
 func (x *DirSnapshot) Reset() {
 	*x = DirSnapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2972,7 +3033,7 @@ func (x *DirSnapshot) String() string {
 func (*DirSnapshot) ProtoMessage() {}
 
 func (x *DirSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2985,7 +3046,7 @@ func (x *DirSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirSnapshot.ProtoReflect.Descriptor instead.
 func (*DirSnapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{23}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DirSnapshot) GetId() uint64 {
@@ -3050,7 +3111,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3062,7 +3123,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3075,7 +3136,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{24}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Schedule) GetDir() uint64 {
@@ -3128,7 +3189,7 @@ type BackupRecord struct {
 
 func (x *BackupRecord) Reset() {
 	*x = BackupRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3140,7 +3201,7 @@ func (x *BackupRecord) String() string {
 func (*BackupRecord) ProtoMessage() {}
 
 func (x *BackupRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3153,7 +3214,7 @@ func (x *BackupRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRecord.ProtoReflect.Descriptor instead.
 func (*BackupRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{25}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *BackupRecord) GetId() uint64 {
@@ -3212,7 +3273,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3224,7 +3285,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3237,7 +3298,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{26}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Version) GetTime() uint64 {
@@ -3294,7 +3355,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3306,7 +3367,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3319,7 +3380,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{27}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Link) GetDir() uint64 {
@@ -3360,7 +3421,7 @@ type Xattr struct {
 
 func (x *Xattr) Reset() {
 	*x = Xattr{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3372,7 +3433,7 @@ func (x *Xattr) String() string {
 func (*Xattr) ProtoMessage() {}
 
 func (x *Xattr) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3385,7 +3446,7 @@ func (x *Xattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattr.ProtoReflect.Descriptor instead.
 func (*Xattr) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{28}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Xattr) GetName() []byte {
@@ -3418,7 +3479,7 @@ type ScannedInode struct {
 
 func (x *ScannedInode) Reset() {
 	*x = ScannedInode{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3430,7 +3491,7 @@ func (x *ScannedInode) String() string {
 func (*ScannedInode) ProtoMessage() {}
 
 func (x *ScannedInode) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3443,7 +3504,7 @@ func (x *ScannedInode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScannedInode.ProtoReflect.Descriptor instead.
 func (*ScannedInode) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{29}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ScannedInode) GetAttr() *Attr {
@@ -3513,7 +3574,7 @@ type ExtentRow struct {
 
 func (x *ExtentRow) Reset() {
 	*x = ExtentRow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3525,7 +3586,7 @@ func (x *ExtentRow) String() string {
 func (*ExtentRow) ProtoMessage() {}
 
 func (x *ExtentRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3538,7 +3599,7 @@ func (x *ExtentRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtentRow.ProtoReflect.Descriptor instead.
 func (*ExtentRow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{30}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ExtentRow) GetIno() uint64 {
@@ -3572,7 +3633,7 @@ type MixedRow struct {
 
 func (x *MixedRow) Reset() {
 	*x = MixedRow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3584,7 +3645,7 @@ func (x *MixedRow) String() string {
 func (*MixedRow) ProtoMessage() {}
 
 func (x *MixedRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3597,7 +3658,7 @@ func (x *MixedRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MixedRow.ProtoReflect.Descriptor instead.
 func (*MixedRow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{31}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *MixedRow) GetRow() *ExtentRow {
@@ -3624,7 +3685,7 @@ type Opened struct {
 
 func (x *Opened) Reset() {
 	*x = Opened{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3636,7 +3697,7 @@ func (x *Opened) String() string {
 func (*Opened) ProtoMessage() {}
 
 func (x *Opened) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3649,7 +3710,7 @@ func (x *Opened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opened.ProtoReflect.Descriptor instead.
 func (*Opened) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{32}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Opened) GetAttr() *Attr {
@@ -3675,13 +3736,14 @@ type Lock struct {
 	End           uint64                 `protobuf:"varint,5,opt,name=end,proto3" json:"end,omitempty"`
 	Pid           uint32                 `protobuf:"varint,6,opt,name=pid,proto3" json:"pid,omitempty"`
 	Session       uint64                 `protobuf:"varint,7,opt,name=session,proto3" json:"session,omitempty"`
+	Flock         bool                   `protobuf:"varint,8,opt,name=flock,proto3" json:"flock,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3693,7 +3755,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3706,7 +3768,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{33}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Lock) GetKind() uint32 {
@@ -3758,6 +3820,13 @@ func (x *Lock) GetSession() uint64 {
 	return 0
 }
 
+func (x *Lock) GetFlock() bool {
+	if x != nil {
+		return x.Flock
+	}
+	return false
+}
+
 type Change struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
@@ -3786,7 +3855,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3798,7 +3867,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3811,7 +3880,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{34}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Change) GetIndex() uint64 {
@@ -3967,7 +4036,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3979,7 +4048,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3992,7 +4061,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{35}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Consumer) GetName() []byte {
@@ -4050,7 +4119,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4062,7 +4131,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4075,7 +4144,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{36}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SessionInfo) GetId() uint64 {
@@ -4175,7 +4244,7 @@ type Watch struct {
 
 func (x *Watch) Reset() {
 	*x = Watch{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4187,7 +4256,7 @@ func (x *Watch) String() string {
 func (*Watch) ProtoMessage() {}
 
 func (x *Watch) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4200,7 +4269,7 @@ func (x *Watch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watch.ProtoReflect.Descriptor instead.
 func (*Watch) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{37}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Watch) GetSession() uint64 {
@@ -4243,7 +4312,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4255,7 +4324,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4268,7 +4337,7 @@ func (x *Ack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ack.ProtoReflect.Descriptor instead.
 func (*Ack) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{38}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Ack) GetId() uint64 {
@@ -4309,7 +4378,7 @@ type WatchReply struct {
 
 func (x *WatchReply) Reset() {
 	*x = WatchReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4321,7 +4390,7 @@ func (x *WatchReply) String() string {
 func (*WatchReply) ProtoMessage() {}
 
 func (x *WatchReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4334,7 +4403,7 @@ func (x *WatchReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchReply.ProtoReflect.Descriptor instead.
 func (*WatchReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{39}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *WatchReply) GetEpoch() uint64 {
@@ -4369,7 +4438,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4381,7 +4450,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4394,7 +4463,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{40}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Recall) GetId() uint64 {
@@ -4480,7 +4549,7 @@ type WaitLock struct {
 
 func (x *WaitLock) Reset() {
 	*x = WaitLock{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4492,7 +4561,7 @@ func (x *WaitLock) String() string {
 func (*WaitLock) ProtoMessage() {}
 
 func (x *WaitLock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4505,7 +4574,7 @@ func (x *WaitLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitLock.ProtoReflect.Descriptor instead.
 func (*WaitLock) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{41}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *WaitLock) GetSession() uint64 {
@@ -4540,7 +4609,7 @@ type CA struct {
 
 func (x *CA) Reset() {
 	*x = CA{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4552,7 +4621,7 @@ func (x *CA) String() string {
 func (*CA) ProtoMessage() {}
 
 func (x *CA) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4565,7 +4634,7 @@ func (x *CA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CA.ProtoReflect.Descriptor instead.
 func (*CA) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{42}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CA) GetCert() []byte {
@@ -4598,13 +4667,14 @@ type Token struct {
 	ExtraUses     uint32                 `protobuf:"varint,5,opt,name=extra_uses,json=extraUses,proto3" json:"extra_uses,omitempty"`
 	Label         []byte                 `protobuf:"bytes,6,opt,name=label,proto3" json:"label,omitempty"`
 	Grant         uint64                 `protobuf:"fixed64,7,opt,name=grant,proto3" json:"grant,omitempty"`
+	Service       []byte                 `protobuf:"bytes,8,opt,name=service,proto3" json:"service,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4616,7 +4686,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4629,7 +4699,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{43}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Token) GetId() []byte {
@@ -4681,6 +4751,13 @@ func (x *Token) GetGrant() uint64 {
 	return 0
 }
 
+func (x *Token) GetService() []byte {
+	if x != nil {
+		return x.Service
+	}
+	return nil
+}
+
 // Enrolled is a key that a certificate was signed for.
 type Enrolled struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4691,13 +4768,14 @@ type Enrolled struct {
 	AtNs          int64                  `protobuf:"fixed64,5,opt,name=at_ns,json=atNs,proto3" json:"at_ns,omitempty"`
 	Grant         uint64                 `protobuf:"fixed64,6,opt,name=grant,proto3" json:"grant,omitempty"`
 	Token         []byte                 `protobuf:"bytes,7,opt,name=token,proto3" json:"token,omitempty"`
+	Service       []byte                 `protobuf:"bytes,8,opt,name=service,proto3" json:"service,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Enrolled) Reset() {
 	*x = Enrolled{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4709,7 +4787,7 @@ func (x *Enrolled) String() string {
 func (*Enrolled) ProtoMessage() {}
 
 func (x *Enrolled) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4722,7 +4800,7 @@ func (x *Enrolled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enrolled.ProtoReflect.Descriptor instead.
 func (*Enrolled) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{44}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Enrolled) GetKey() []byte {
@@ -4774,6 +4852,13 @@ func (x *Enrolled) GetToken() []byte {
 	return nil
 }
 
+func (x *Enrolled) GetService() []byte {
+	if x != nil {
+		return x.Service
+	}
+	return nil
+}
+
 // Enrol asks for a certificate for a public key: with a token, or to renew the one
 // that the connection was made with.
 type Enrol struct {
@@ -4791,7 +4876,7 @@ type Enrol struct {
 
 func (x *Enrol) Reset() {
 	*x = Enrol{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4803,7 +4888,7 @@ func (x *Enrol) String() string {
 func (*Enrol) ProtoMessage() {}
 
 func (x *Enrol) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4816,7 +4901,7 @@ func (x *Enrol) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enrol.ProtoReflect.Descriptor instead.
 func (*Enrol) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{45}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Enrol) GetToken() string {
@@ -4881,7 +4966,7 @@ type EnrolReply struct {
 
 func (x *EnrolReply) Reset() {
 	*x = EnrolReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4893,7 +4978,7 @@ func (x *EnrolReply) String() string {
 func (*EnrolReply) ProtoMessage() {}
 
 func (x *EnrolReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4906,7 +4991,7 @@ func (x *EnrolReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrolReply.ProtoReflect.Descriptor instead.
 func (*EnrolReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *EnrolReply) GetCert() []byte {
@@ -4957,7 +5042,7 @@ type JoinQuery struct {
 
 func (x *JoinQuery) Reset() {
 	*x = JoinQuery{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4969,7 +5054,7 @@ func (x *JoinQuery) String() string {
 func (*JoinQuery) ProtoMessage() {}
 
 func (x *JoinQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4982,7 +5067,7 @@ func (x *JoinQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinQuery.ProtoReflect.Descriptor instead.
 func (*JoinQuery) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *JoinQuery) GetNonce() []byte {
@@ -5027,7 +5112,7 @@ type JoinOffer struct {
 
 func (x *JoinOffer) Reset() {
 	*x = JoinOffer{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5039,7 +5124,7 @@ func (x *JoinOffer) String() string {
 func (*JoinOffer) ProtoMessage() {}
 
 func (x *JoinOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5052,7 +5137,7 @@ func (x *JoinOffer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinOffer.ProtoReflect.Descriptor instead.
 func (*JoinOffer) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *JoinOffer) GetSeeds() []string {
@@ -5107,7 +5192,7 @@ type RateLimit struct {
 
 func (x *RateLimit) Reset() {
 	*x = RateLimit{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5119,7 +5204,7 @@ func (x *RateLimit) String() string {
 func (*RateLimit) ProtoMessage() {}
 
 func (x *RateLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5132,7 +5217,7 @@ func (x *RateLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateLimit.ProtoReflect.Descriptor instead.
 func (*RateLimit) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RateLimit) GetOps() uint64 {
@@ -5161,7 +5246,7 @@ type GrantVolume struct {
 
 func (x *GrantVolume) Reset() {
 	*x = GrantVolume{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5173,7 +5258,7 @@ func (x *GrantVolume) String() string {
 func (*GrantVolume) ProtoMessage() {}
 
 func (x *GrantVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5186,7 +5271,7 @@ func (x *GrantVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantVolume.ProtoReflect.Descriptor instead.
 func (*GrantVolume) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *GrantVolume) GetVolume() uint32 {
@@ -5232,7 +5317,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5244,7 +5329,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5257,7 +5342,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Grant) GetId() uint64 {
@@ -5319,7 +5404,7 @@ type GrantAncestor struct {
 
 func (x *GrantAncestor) Reset() {
 	*x = GrantAncestor{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5331,7 +5416,7 @@ func (x *GrantAncestor) String() string {
 func (*GrantAncestor) ProtoMessage() {}
 
 func (x *GrantAncestor) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5344,7 +5429,7 @@ func (x *GrantAncestor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantAncestor.ProtoReflect.Descriptor instead.
 func (*GrantAncestor) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *GrantAncestor) GetPath() []byte {
@@ -5372,7 +5457,7 @@ type Confinement struct {
 
 func (x *Confinement) Reset() {
 	*x = Confinement{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5384,7 +5469,7 @@ func (x *Confinement) String() string {
 func (*Confinement) ProtoMessage() {}
 
 func (x *Confinement) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5397,7 +5482,7 @@ func (x *Confinement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confinement.ProtoReflect.Descriptor instead.
 func (*Confinement) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Confinement) GetGrant() *Grant {
@@ -5434,7 +5519,7 @@ type AncestorPermissions struct {
 
 func (x *AncestorPermissions) Reset() {
 	*x = AncestorPermissions{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5446,7 +5531,7 @@ func (x *AncestorPermissions) String() string {
 func (*AncestorPermissions) ProtoMessage() {}
 
 func (x *AncestorPermissions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5459,7 +5544,7 @@ func (x *AncestorPermissions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AncestorPermissions.ProtoReflect.Descriptor instead.
 func (*AncestorPermissions) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AncestorPermissions) GetPath() []byte {
@@ -5510,7 +5595,7 @@ type EndingToken struct {
 
 func (x *EndingToken) Reset() {
 	*x = EndingToken{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5522,7 +5607,7 @@ func (x *EndingToken) String() string {
 func (*EndingToken) ProtoMessage() {}
 
 func (x *EndingToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5535,7 +5620,7 @@ func (x *EndingToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndingToken.ProtoReflect.Descriptor instead.
 func (*EndingToken) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *EndingToken) GetId() []byte {
@@ -5579,7 +5664,7 @@ type GrantFault struct {
 
 func (x *GrantFault) Reset() {
 	*x = GrantFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5591,7 +5676,7 @@ func (x *GrantFault) String() string {
 func (*GrantFault) ProtoMessage() {}
 
 func (x *GrantFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5604,7 +5689,7 @@ func (x *GrantFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantFault.ProtoReflect.Descriptor instead.
 func (*GrantFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *GrantFault) GetKind() uint32 {
@@ -5645,7 +5730,7 @@ type ClientLimit struct {
 
 func (x *ClientLimit) Reset() {
 	*x = ClientLimit{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5657,7 +5742,7 @@ func (x *ClientLimit) String() string {
 func (*ClientLimit) ProtoMessage() {}
 
 func (x *ClientLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5670,7 +5755,7 @@ func (x *ClientLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientLimit.ProtoReflect.Descriptor instead.
 func (*ClientLimit) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ClientLimit) GetKey() []byte {
@@ -5699,7 +5784,7 @@ type AccessRules struct {
 
 func (x *AccessRules) Reset() {
 	*x = AccessRules{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5711,7 +5796,7 @@ func (x *AccessRules) String() string {
 func (*AccessRules) ProtoMessage() {}
 
 func (x *AccessRules) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5724,7 +5809,7 @@ func (x *AccessRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRules.ProtoReflect.Descriptor instead.
 func (*AccessRules) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AccessRules) GetVersion() uint64 {
@@ -5759,7 +5844,7 @@ type GrantRule struct {
 
 func (x *GrantRule) Reset() {
 	*x = GrantRule{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5771,7 +5856,7 @@ func (x *GrantRule) String() string {
 func (*GrantRule) ProtoMessage() {}
 
 func (x *GrantRule) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5784,7 +5869,7 @@ func (x *GrantRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantRule.ProtoReflect.Descriptor instead.
 func (*GrantRule) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *GrantRule) GetId() uint64 {
@@ -5821,7 +5906,7 @@ type OwnerQuota struct {
 
 func (x *OwnerQuota) Reset() {
 	*x = OwnerQuota{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5833,7 +5918,7 @@ func (x *OwnerQuota) String() string {
 func (*OwnerQuota) ProtoMessage() {}
 
 func (x *OwnerQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5846,7 +5931,7 @@ func (x *OwnerQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerQuota.ProtoReflect.Descriptor instead.
 func (*OwnerQuota) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *OwnerQuota) GetKind() uint32 {
@@ -5899,7 +5984,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5911,7 +5996,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5924,7 +6009,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Node) GetId() uint32 {
@@ -5993,7 +6078,7 @@ type Device struct {
 
 func (x *Device) Reset() {
 	*x = Device{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6005,7 +6090,7 @@ func (x *Device) String() string {
 func (*Device) ProtoMessage() {}
 
 func (x *Device) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6018,7 +6103,7 @@ func (x *Device) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Device.ProtoReflect.Descriptor instead.
 func (*Device) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Device) GetId() uint32 {
@@ -6095,7 +6180,7 @@ type Slot struct {
 
 func (x *Slot) Reset() {
 	*x = Slot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6107,7 +6192,7 @@ func (x *Slot) String() string {
 func (*Slot) ProtoMessage() {}
 
 func (x *Slot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6120,7 +6205,7 @@ func (x *Slot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slot.ProtoReflect.Descriptor instead.
 func (*Slot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Slot) GetDevice() uint32 {
@@ -6160,7 +6245,7 @@ type PG struct {
 
 func (x *PG) Reset() {
 	*x = PG{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6172,7 +6257,7 @@ func (x *PG) String() string {
 func (*PG) ProtoMessage() {}
 
 func (x *PG) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6185,7 +6270,7 @@ func (x *PG) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PG.ProtoReflect.Descriptor instead.
 func (*PG) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *PG) GetId() uint32 {
@@ -6263,20 +6348,21 @@ type Map struct {
 	VolumesVersion     uint64                 `protobuf:"varint,15,opt,name=volumes_version,json=volumesVersion,proto3" json:"volumes_version,omitempty"`
 	Quotas             bool                   `protobuf:"varint,16,opt,name=quotas,proto3" json:"quotas,omitempty"`
 	// If base_version is not 0, groups has only those that differ from the map of that version.
-	BaseVersion     uint64       `protobuf:"varint,17,opt,name=base_version,json=baseVersion,proto3" json:"base_version,omitempty"`
-	DroppedGroups   []uint32     `protobuf:"varint,18,rep,packed,name=dropped_groups,json=droppedGroups,proto3" json:"dropped_groups,omitempty"`
-	AccessVersion   uint64       `protobuf:"varint,19,opt,name=access_version,json=accessVersion,proto3" json:"access_version,omitempty"`
-	UnlistedRevoked uint64       `protobuf:"varint,20,opt,name=unlisted_revoked,json=unlistedRevoked,proto3" json:"unlisted_revoked,omitempty"`
-	OwnerQuotas     bool         `protobuf:"varint,21,opt,name=owner_quotas,json=ownerQuotas,proto3" json:"owner_quotas,omitempty"`
-	Confinement     *Confinement `protobuf:"bytes,22,opt,name=confinement,proto3" json:"confinement,omitempty"`
-	Sparse          *SparseMap   `protobuf:"bytes,23,opt,name=sparse,proto3" json:"sparse,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	BaseVersion          uint64       `protobuf:"varint,17,opt,name=base_version,json=baseVersion,proto3" json:"base_version,omitempty"`
+	DroppedGroups        []uint32     `protobuf:"varint,18,rep,packed,name=dropped_groups,json=droppedGroups,proto3" json:"dropped_groups,omitempty"`
+	AccessVersion        uint64       `protobuf:"varint,19,opt,name=access_version,json=accessVersion,proto3" json:"access_version,omitempty"`
+	UnlistedRevoked      uint64       `protobuf:"varint,20,opt,name=unlisted_revoked,json=unlistedRevoked,proto3" json:"unlisted_revoked,omitempty"`
+	OwnerQuotas          bool         `protobuf:"varint,21,opt,name=owner_quotas,json=ownerQuotas,proto3" json:"owner_quotas,omitempty"`
+	Confinement          *Confinement `protobuf:"bytes,22,opt,name=confinement,proto3" json:"confinement,omitempty"`
+	Sparse               *SparseMap   `protobuf:"bytes,23,opt,name=sparse,proto3" json:"sparse,omitempty"`
+	RotationReserveBytes uint64       `protobuf:"varint,24,opt,name=rotation_reserve_bytes,json=rotationReserveBytes,proto3" json:"rotation_reserve_bytes,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *Map) Reset() {
 	*x = Map{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6288,7 +6374,7 @@ func (x *Map) String() string {
 func (*Map) ProtoMessage() {}
 
 func (x *Map) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6301,7 +6387,7 @@ func (x *Map) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Map.ProtoReflect.Descriptor instead.
 func (*Map) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Map) GetClusterId() string {
@@ -6465,6 +6551,13 @@ func (x *Map) GetSparse() *SparseMap {
 	return nil
 }
 
+func (x *Map) GetRotationReserveBytes() uint64 {
+	if x != nil {
+		return x.RotationReserveBytes
+	}
+	return 0
+}
+
 // With this part, nodes, devices and jobs also have only the rows that differ from the base.
 type SparseMap struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -6479,7 +6572,7 @@ type SparseMap struct {
 
 func (x *SparseMap) Reset() {
 	*x = SparseMap{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6491,7 +6584,7 @@ func (x *SparseMap) String() string {
 func (*SparseMap) ProtoMessage() {}
 
 func (x *SparseMap) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6504,7 +6597,7 @@ func (x *SparseMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SparseMap.ProtoReflect.Descriptor instead.
 func (*SparseMap) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SparseMap) GetDroppedNodes() []uint32 {
@@ -6558,7 +6651,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6570,7 +6663,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6583,7 +6676,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Settings) GetRedundancy() uint32 {
@@ -6660,7 +6753,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6672,7 +6765,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6685,7 +6778,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Job) GetDevice() uint32 {
@@ -6793,7 +6886,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6805,7 +6898,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6818,7 +6911,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -7014,7 +7107,7 @@ type MountRecovery struct {
 
 func (x *MountRecovery) Reset() {
 	*x = MountRecovery{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7026,7 +7119,7 @@ func (x *MountRecovery) String() string {
 func (*MountRecovery) ProtoMessage() {}
 
 func (x *MountRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7039,7 +7132,7 @@ func (x *MountRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRecovery.ProtoReflect.Descriptor instead.
 func (*MountRecovery) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *MountRecovery) GetLostInodes() uint32 {
@@ -7070,7 +7163,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7082,7 +7175,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7095,7 +7188,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Gateway) GetSession() uint64 {
@@ -7143,7 +7236,7 @@ type Gateways struct {
 
 func (x *Gateways) Reset() {
 	*x = Gateways{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7155,7 +7248,7 @@ func (x *Gateways) String() string {
 func (*Gateways) ProtoMessage() {}
 
 func (x *Gateways) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7168,7 +7261,7 @@ func (x *Gateways) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateways.ProtoReflect.Descriptor instead.
 func (*Gateways) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Gateways) GetKeyPurpose() string {
@@ -7188,7 +7281,7 @@ type GatewaysReply struct {
 
 func (x *GatewaysReply) Reset() {
 	*x = GatewaysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7200,7 +7293,7 @@ func (x *GatewaysReply) String() string {
 func (*GatewaysReply) ProtoMessage() {}
 
 func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7213,7 +7306,7 @@ func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewaysReply.ProtoReflect.Descriptor instead.
 func (*GatewaysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *GatewaysReply) GetGateways() []*Gateway {
@@ -7246,7 +7339,7 @@ type AccessKey struct {
 
 func (x *AccessKey) Reset() {
 	*x = AccessKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7258,7 +7351,7 @@ func (x *AccessKey) String() string {
 func (*AccessKey) ProtoMessage() {}
 
 func (x *AccessKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7271,7 +7364,7 @@ func (x *AccessKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
 func (*AccessKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *AccessKey) GetId() string {
@@ -7334,7 +7427,7 @@ type AccessKeys struct {
 
 func (x *AccessKeys) Reset() {
 	*x = AccessKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7346,7 +7439,7 @@ func (x *AccessKeys) String() string {
 func (*AccessKeys) ProtoMessage() {}
 
 func (x *AccessKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7359,7 +7452,7 @@ func (x *AccessKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeys.ProtoReflect.Descriptor instead.
 func (*AccessKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *AccessKeys) GetAction() AccessKeys_Action {
@@ -7385,7 +7478,7 @@ type AccessKeysReply struct {
 
 func (x *AccessKeysReply) Reset() {
 	*x = AccessKeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7397,7 +7490,7 @@ func (x *AccessKeysReply) String() string {
 func (*AccessKeysReply) ProtoMessage() {}
 
 func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7410,7 +7503,7 @@ func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeysReply.ProtoReflect.Descriptor instead.
 func (*AccessKeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *AccessKeysReply) GetKeys() []*AccessKey {
@@ -7438,7 +7531,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7450,7 +7543,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7463,7 +7556,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Backup) GetAction() Backup_Action {
@@ -7534,7 +7627,7 @@ type BackupReply struct {
 
 func (x *BackupReply) Reset() {
 	*x = BackupReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7546,7 +7639,7 @@ func (x *BackupReply) String() string {
 func (*BackupReply) ProtoMessage() {}
 
 func (x *BackupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7559,7 +7652,7 @@ func (x *BackupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReply.ProtoReflect.Descriptor instead.
 func (*BackupReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *BackupReply) GetData() []byte {
@@ -7595,7 +7688,7 @@ type Keys struct {
 
 func (x *Keys) Reset() {
 	*x = Keys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7607,7 +7700,7 @@ func (x *Keys) String() string {
 func (*Keys) ProtoMessage() {}
 
 func (x *Keys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7620,7 +7713,7 @@ func (x *Keys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Keys.ProtoReflect.Descriptor instead.
 func (*Keys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Keys) GetAction() Keys_Action {
@@ -7658,7 +7751,7 @@ type KeysReply struct {
 
 func (x *KeysReply) Reset() {
 	*x = KeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7670,7 +7763,7 @@ func (x *KeysReply) String() string {
 func (*KeysReply) ProtoMessage() {}
 
 func (x *KeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7683,7 +7776,7 @@ func (x *KeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeysReply.ProtoReflect.Descriptor instead.
 func (*KeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *KeysReply) GetGroups() []*GroupKey {
@@ -7740,7 +7833,7 @@ type GroupKey struct {
 
 func (x *GroupKey) Reset() {
 	*x = GroupKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7752,7 +7845,7 @@ func (x *GroupKey) String() string {
 func (*GroupKey) ProtoMessage() {}
 
 func (x *GroupKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7765,7 +7858,7 @@ func (x *GroupKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupKey.ProtoReflect.Descriptor instead.
 func (*GroupKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *GroupKey) GetGroup() uint32 {
@@ -7807,7 +7900,7 @@ type DataKey struct {
 
 func (x *DataKey) Reset() {
 	*x = DataKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7819,7 +7912,7 @@ func (x *DataKey) String() string {
 func (*DataKey) ProtoMessage() {}
 
 func (x *DataKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7832,7 +7925,7 @@ func (x *DataKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataKey.ProtoReflect.Descriptor instead.
 func (*DataKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *DataKey) GetId() uint32 {
@@ -7908,7 +8001,7 @@ type ServerKeys struct {
 
 func (x *ServerKeys) Reset() {
 	*x = ServerKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7920,7 +8013,7 @@ func (x *ServerKeys) String() string {
 func (*ServerKeys) ProtoMessage() {}
 
 func (x *ServerKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7933,7 +8026,7 @@ func (x *ServerKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerKeys.ProtoReflect.Descriptor instead.
 func (*ServerKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ServerKeys) GetNode() uint32 {
@@ -7962,7 +8055,7 @@ type KeyReport struct {
 
 func (x *KeyReport) Reset() {
 	*x = KeyReport{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7974,7 +8067,7 @@ func (x *KeyReport) String() string {
 func (*KeyReport) ProtoMessage() {}
 
 func (x *KeyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7987,7 +8080,7 @@ func (x *KeyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyReport.ProtoReflect.Descriptor instead.
 func (*KeyReport) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *KeyReport) GetMasterKey() []byte {
@@ -8025,7 +8118,7 @@ type SpaceRequest struct {
 
 func (x *SpaceRequest) Reset() {
 	*x = SpaceRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8037,7 +8130,7 @@ func (x *SpaceRequest) String() string {
 func (*SpaceRequest) ProtoMessage() {}
 
 func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8050,7 +8143,7 @@ func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRequest.ProtoReflect.Descriptor instead.
 func (*SpaceRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *SpaceRequest) GetSpent() uint64 {
@@ -8093,7 +8186,7 @@ type SpaceGrant struct {
 
 func (x *SpaceGrant) Reset() {
 	*x = SpaceGrant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8105,7 +8198,7 @@ func (x *SpaceGrant) String() string {
 func (*SpaceGrant) ProtoMessage() {}
 
 func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8118,7 +8211,7 @@ func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceGrant.ProtoReflect.Descriptor instead.
 func (*SpaceGrant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *SpaceGrant) GetLimit() uint64 {
@@ -8162,7 +8255,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8174,7 +8267,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8187,7 +8280,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Replica) GetNext() []byte {
@@ -8230,7 +8323,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8242,7 +8335,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8255,7 +8348,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Fill) GetPg() uint32 {
@@ -8292,13 +8385,14 @@ type HeartbeatReply struct {
 	Absence       uint64                 `protobuf:"varint,9,opt,name=absence,proto3" json:"absence,omitempty"`                               // of the session, or 0; see cfs.ReplayStep
 	Index         uint64                 `protobuf:"varint,10,opt,name=index,proto3" json:"index,omitempty"`                                  // of the log, which the leader had applied when the heartbeat arrived
 	Breaks        *Breaks                `protobuf:"bytes,11,opt,name=breaks,proto3" json:"breaks,omitempty"`                                 // the session was not admitted; its client must handle these and ask again
+	Now           *LeaderTime            `protobuf:"bytes,12,opt,name=now,proto3" json:"now,omitempty"`                                       // from which the client derives the deadlines of commands
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8310,7 +8404,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8323,7 +8417,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *HeartbeatReply) GetMapVersion() uint64 {
@@ -8403,6 +8497,13 @@ func (x *HeartbeatReply) GetBreaks() *Breaks {
 	return nil
 }
 
+func (x *HeartbeatReply) GetNow() *LeaderTime {
+	if x != nil {
+		return x.Now
+	}
+	return nil
+}
+
 // Loss reports changes that a client has accepted and could not commit.
 type Loss struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -8420,7 +8521,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8432,7 +8533,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8445,7 +8546,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Loss) GetNumber() uint64 {
@@ -8520,7 +8621,7 @@ type Replay struct {
 
 func (x *Replay) Reset() {
 	*x = Replay{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8532,7 +8633,7 @@ func (x *Replay) String() string {
 func (*Replay) ProtoMessage() {}
 
 func (x *Replay) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8545,7 +8646,7 @@ func (x *Replay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replay.ProtoReflect.Descriptor instead.
 func (*Replay) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Replay) GetAbsence() uint64 {
@@ -8602,7 +8703,7 @@ type MappedFile struct {
 
 func (x *MappedFile) Reset() {
 	*x = MappedFile{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8614,7 +8715,7 @@ func (x *MappedFile) String() string {
 func (*MappedFile) ProtoMessage() {}
 
 func (x *MappedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8627,7 +8728,7 @@ func (x *MappedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MappedFile.ProtoReflect.Descriptor instead.
 func (*MappedFile) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *MappedFile) GetIno() uint64 {
@@ -8663,7 +8764,7 @@ type Breaks struct {
 
 func (x *Breaks) Reset() {
 	*x = Breaks{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8675,7 +8776,7 @@ func (x *Breaks) String() string {
 func (*Breaks) ProtoMessage() {}
 
 func (x *Breaks) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8688,7 +8789,7 @@ func (x *Breaks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Breaks.ProtoReflect.Descriptor instead.
 func (*Breaks) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Breaks) GetIndex() uint64 {
@@ -8723,7 +8824,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8735,7 +8836,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8748,7 +8849,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *StatusRequest) GetBrief() bool {
@@ -8801,7 +8902,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8813,7 +8914,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8826,7 +8927,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -9079,7 +9180,7 @@ type WriteSpace struct {
 
 func (x *WriteSpace) Reset() {
 	*x = WriteSpace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9091,7 +9192,7 @@ func (x *WriteSpace) String() string {
 func (*WriteSpace) ProtoMessage() {}
 
 func (x *WriteSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9104,7 +9205,7 @@ func (x *WriteSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteSpace.ProtoReflect.Descriptor instead.
 func (*WriteSpace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *WriteSpace) GetFull() bool {
@@ -9139,7 +9240,7 @@ type SpaceRefusal struct {
 
 func (x *SpaceRefusal) Reset() {
 	*x = SpaceRefusal{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9151,7 +9252,7 @@ func (x *SpaceRefusal) String() string {
 func (*SpaceRefusal) ProtoMessage() {}
 
 func (x *SpaceRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9164,7 +9265,7 @@ func (x *SpaceRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRefusal.ProtoReflect.Descriptor instead.
 func (*SpaceRefusal) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SpaceRefusal) GetAgeMs() uint64 {
@@ -9192,7 +9293,7 @@ type FileBackup struct {
 
 func (x *FileBackup) Reset() {
 	*x = FileBackup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9204,7 +9305,7 @@ func (x *FileBackup) String() string {
 func (*FileBackup) ProtoMessage() {}
 
 func (x *FileBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9217,7 +9318,7 @@ func (x *FileBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileBackup.ProtoReflect.Descriptor instead.
 func (*FileBackup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *FileBackup) GetCreatedNs() int64 {
@@ -9256,13 +9357,14 @@ type Admin struct {
 	Uses          uint32                 `protobuf:"varint,16,opt,name=uses,proto3" json:"uses,omitempty"`
 	Limit         *RateLimit             `protobuf:"bytes,17,opt,name=limit,proto3" json:"limit,omitempty"`
 	Note          string                 `protobuf:"bytes,18,opt,name=note,proto3" json:"note,omitempty"`
+	Service       string                 `protobuf:"bytes,19,opt,name=service,proto3" json:"service,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9274,7 +9376,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9287,7 +9389,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -9416,6 +9518,13 @@ func (x *Admin) GetNote() string {
 	return ""
 }
 
+func (x *Admin) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
 type AdminReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Device        uint32                 `protobuf:"varint,1,opt,name=device,proto3" json:"device,omitempty"` // that was added
@@ -9428,7 +9537,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9440,7 +9549,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9453,7 +9562,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -9499,7 +9608,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9511,7 +9620,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9524,7 +9633,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -9583,7 +9692,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9595,7 +9704,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9608,7 +9717,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *OpStats) GetName() string {
@@ -9656,7 +9765,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9668,7 +9777,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9681,7 +9790,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -9711,7 +9820,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9723,7 +9832,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9736,7 +9845,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -9777,7 +9886,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9789,7 +9898,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9802,7 +9911,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -9822,7 +9931,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9834,7 +9943,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9847,7 +9956,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -9881,7 +9990,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9893,7 +10002,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9906,7 +10015,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -9979,7 +10088,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9991,7 +10100,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10004,7 +10113,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *OpStage) GetName() string {
@@ -10068,7 +10177,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10080,7 +10189,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10093,7 +10202,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -10228,7 +10337,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10240,7 +10349,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10253,7 +10362,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *HostReport) GetVolatileStorage() []byte {
@@ -10294,7 +10403,7 @@ type RoundTrip struct {
 
 func (x *RoundTrip) Reset() {
 	*x = RoundTrip{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10306,7 +10415,7 @@ func (x *RoundTrip) String() string {
 func (*RoundTrip) ProtoMessage() {}
 
 func (x *RoundTrip) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10319,7 +10428,7 @@ func (x *RoundTrip) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoundTrip.ProtoReflect.Descriptor instead.
 func (*RoundTrip) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *RoundTrip) GetNode() uint32 {
@@ -10349,7 +10458,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10361,7 +10470,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10374,7 +10483,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -10438,7 +10547,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10450,7 +10559,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10463,7 +10572,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -10653,7 +10762,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10665,7 +10774,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10678,7 +10787,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -10714,7 +10823,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10726,7 +10835,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10739,7 +10848,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Check) GetId() uint64 {
@@ -10766,7 +10875,7 @@ type Restripe struct {
 
 func (x *Restripe) Reset() {
 	*x = Restripe{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10778,7 +10887,7 @@ func (x *Restripe) String() string {
 func (*Restripe) ProtoMessage() {}
 
 func (x *Restripe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10791,7 +10900,7 @@ func (x *Restripe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restripe.ProtoReflect.Descriptor instead.
 func (*Restripe) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Restripe) GetWindow() *Window {
@@ -10810,7 +10919,7 @@ type RestripeReply struct {
 
 func (x *RestripeReply) Reset() {
 	*x = RestripeReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10822,7 +10931,7 @@ func (x *RestripeReply) String() string {
 func (*RestripeReply) ProtoMessage() {}
 
 func (x *RestripeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10835,7 +10944,7 @@ func (x *RestripeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestripeReply.ProtoReflect.Descriptor instead.
 func (*RestripeReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *RestripeReply) GetRewritten() bool {
@@ -10861,7 +10970,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10873,7 +10982,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10886,7 +10995,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -10956,7 +11065,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10968,7 +11077,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10981,7 +11090,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -11051,7 +11160,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11063,7 +11172,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11076,7 +11185,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -11146,7 +11255,7 @@ type SnapshotReply struct {
 
 func (x *SnapshotReply) Reset() {
 	*x = SnapshotReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11158,7 +11267,7 @@ func (x *SnapshotReply) String() string {
 func (*SnapshotReply) ProtoMessage() {}
 
 func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11171,7 +11280,7 @@ func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReply.ProtoReflect.Descriptor instead.
 func (*SnapshotReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *SnapshotReply) GetWindow() uint32 {
@@ -11192,7 +11301,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11204,7 +11313,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11217,7 +11326,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -11255,7 +11364,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11267,7 +11376,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11280,7 +11389,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -11334,7 +11443,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11346,7 +11455,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11359,7 +11468,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -11420,7 +11529,7 @@ type ShardRange struct {
 
 func (x *ShardRange) Reset() {
 	*x = ShardRange{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11432,7 +11541,7 @@ func (x *ShardRange) String() string {
 func (*ShardRange) ProtoMessage() {}
 
 func (x *ShardRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11445,7 +11554,7 @@ func (x *ShardRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRange.ProtoReflect.Descriptor instead.
 func (*ShardRange) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *ShardRange) GetDevice() uint32 {
@@ -11509,7 +11618,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11521,7 +11630,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11534,7 +11643,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -11561,7 +11670,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11573,7 +11682,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11586,7 +11695,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -11614,7 +11723,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11626,7 +11735,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11639,7 +11748,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -11675,7 +11784,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11687,7 +11796,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11700,7 +11809,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -11741,7 +11850,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11753,7 +11862,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11766,7 +11875,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -11796,7 +11905,7 @@ type SessionFault struct {
 
 func (x *SessionFault) Reset() {
 	*x = SessionFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11808,7 +11917,7 @@ func (x *SessionFault) String() string {
 func (*SessionFault) ProtoMessage() {}
 
 func (x *SessionFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11821,7 +11930,7 @@ func (x *SessionFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
 func (*SessionFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{131}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *SessionFault) GetSession() uint64 {
@@ -11863,7 +11972,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11875,7 +11984,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11888,7 +11997,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{132}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *FetchState) GetPiece() uint64 {
@@ -11917,7 +12026,7 @@ type ScheduleFailure struct {
 
 func (x *ScheduleFailure) Reset() {
 	*x = ScheduleFailure{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11929,7 +12038,7 @@ func (x *ScheduleFailure) String() string {
 func (*ScheduleFailure) ProtoMessage() {}
 
 func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11942,7 +12051,7 @@ func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
 func (*ScheduleFailure) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{133}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *ScheduleFailure) GetPath() []byte {
@@ -11978,7 +12087,7 @@ type Mute struct {
 
 func (x *Mute) Reset() {
 	*x = Mute{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11990,7 +12099,7 @@ func (x *Mute) String() string {
 func (*Mute) ProtoMessage() {}
 
 func (x *Mute) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12003,7 +12112,7 @@ func (x *Mute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mute.ProtoReflect.Descriptor instead.
 func (*Mute) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{134}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *Mute) GetCode() string {
@@ -12140,7 +12249,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\vcheck_quota\x18\" \x01(\bR\n" +
 	"checkQuota\x12\x14\n" +
 	"\x05claim\x18# \x01(\bR\x05claim\x12\x1a\n" +
-	"\bclaimant\x18$ \x01(\rR\bclaimant\"\xfd\x01\n" +
+	"\bclaimant\x18$ \x01(\rR\bclaimant\"\xb4\x02\n" +
 	"\aCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x1b\n" +
@@ -12152,7 +12261,12 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\aenforce\x18\b \x01(\bR\aenforce\x12#\n" +
 	"\x03ops\x18\t \x03(\v2\x11.claudefs.wire.OpR\x03ops\x12\x18\n" +
 	"\aabsence\x18\n" +
-	" \x01(\x04R\aabsence\"\xb9\x01\n" +
+	" \x01(\x04R\aabsence\x125\n" +
+	"\bdeadline\x18\v \x01(\v2\x19.claudefs.wire.LeaderTimeR\bdeadline\"0\n" +
+	"\n" +
+	"LeaderTime\x12\x12\n" +
+	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x0e\n" +
+	"\x02ns\x18\x02 \x01(\x03R\x02ns\"\xb9\x01\n" +
 	"\x06Result\x12'\n" +
 	"\x04attr\x18\x01 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12%\n" +
 	"\x03dir\x18\x02 \x01(\v2\x13.claudefs.wire.AttrR\x03dir\x12,\n" +
@@ -12384,7 +12498,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06volume\x18\x02 \x01(\rR\x06volume\"b\n" +
 	"\x06Opened\x12'\n" +
 	"\x04attr\x18\x01 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12/\n" +
-	"\aextents\x18\x02 \x03(\v2\x15.claudefs.wire.ExtentR\aextents\"\x98\x01\n" +
+	"\aextents\x18\x02 \x03(\v2\x15.claudefs.wire.ExtentR\aextents\"\xae\x01\n" +
 	"\x04Lock\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x14\n" +
@@ -12392,7 +12506,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05start\x18\x04 \x01(\x04R\x05start\x12\x10\n" +
 	"\x03end\x18\x05 \x01(\x04R\x03end\x12\x10\n" +
 	"\x03pid\x18\x06 \x01(\rR\x03pid\x12\x18\n" +
-	"\asession\x18\a \x01(\x04R\asession\"\xdd\x03\n" +
+	"\asession\x18\a \x01(\x04R\asession\x12\x14\n" +
+	"\x05flock\x18\b \x01(\bR\x05flock\"\xdd\x03\n" +
 	"\x06Change\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\f\n" +
 	"\x01n\x18\x02 \x01(\rR\x01n\x12\x12\n" +
@@ -12471,7 +12586,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x02CA\x12\x12\n" +
 	"\x04cert\x18\x01 \x01(\fR\x04cert\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x10\n" +
-	"\x03off\x18\x03 \x01(\bR\x03off\"\xa9\x01\n" +
+	"\x03off\x18\x03 \x01(\bR\x03off\"\xc3\x01\n" +
 	"\x05Token\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\fR\x04hash\x12\x12\n" +
@@ -12481,7 +12596,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"extra_uses\x18\x05 \x01(\rR\textraUses\x12\x14\n" +
 	"\x05label\x18\x06 \x01(\fR\x05label\x12\x14\n" +
-	"\x05grant\x18\a \x01(\x06R\x05grant\"\x99\x01\n" +
+	"\x05grant\x18\a \x01(\x06R\x05grant\x12\x18\n" +
+	"\aservice\x18\b \x01(\fR\aservice\"\xb3\x01\n" +
 	"\bEnrolled\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\rR\x04role\x12\x12\n" +
@@ -12489,7 +12605,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04name\x18\x04 \x01(\fR\x04name\x12\x13\n" +
 	"\x05at_ns\x18\x05 \x01(\x10R\x04atNs\x12\x14\n" +
 	"\x05grant\x18\x06 \x01(\x06R\x05grant\x12\x14\n" +
-	"\x05token\x18\a \x01(\fR\x05token\"\xc8\x01\n" +
+	"\x05token\x18\a \x01(\fR\x05token\x12\x18\n" +
+	"\aservice\x18\b \x01(\fR\aservice\"\xc8\x01\n" +
 	"\x05Enrol\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
@@ -12612,7 +12729,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05epoch\x18\x05 \x01(\rR\x05epoch\x12\x1a\n" +
 	"\bwritable\x18\x06 \x01(\bR\bwritable\x12\x10\n" +
 	"\x03key\x18\a \x01(\rR\x03key\x12\x12\n" +
-	"\x04salt\x18\b \x01(\fR\x04salt\"\xd4\x06\n" +
+	"\x04salt\x18\b \x01(\fR\x04salt\"\x8a\a\n" +
 	"\x03Map\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -12638,7 +12755,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x10unlisted_revoked\x18\x14 \x01(\x04R\x0funlistedRevoked\x12!\n" +
 	"\fowner_quotas\x18\x15 \x01(\bR\vownerQuotas\x12<\n" +
 	"\vconfinement\x18\x16 \x01(\v2\x1a.claudefs.wire.ConfinementR\vconfinement\x120\n" +
-	"\x06sparse\x18\x17 \x01(\v2\x18.claudefs.wire.SparseMapR\x06sparse\"\xbb\x01\n" +
+	"\x06sparse\x18\x17 \x01(\v2\x18.claudefs.wire.SparseMapR\x06sparse\x124\n" +
+	"\x16rotation_reserve_bytes\x18\x18 \x01(\x04R\x14rotationReserveBytes\"\xbb\x01\n" +
 	"\tSparseMap\x12#\n" +
 	"\rdropped_nodes\x18\x01 \x03(\rR\fdroppedNodes\x12'\n" +
 	"\x0fdropped_devices\x18\x02 \x03(\rR\x0edroppedDevices\x12!\n" +
@@ -12834,7 +12952,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x12\n" +
 	"\x04slot\x18\x02 \x01(\rR\x04slot\x12\x1d\n" +
 	"\n" +
-	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\"\x82\x03\n" +
+	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\"\xaf\x03\n" +
 	"\x0eHeartbeatReply\x12\x1f\n" +
 	"\vmap_version\x18\x01 \x01(\x04R\n" +
 	"mapVersion\x12\x1f\n" +
@@ -12849,7 +12967,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\aabsence\x18\t \x01(\x04R\aabsence\x12\x14\n" +
 	"\x05index\x18\n" +
 	" \x01(\x04R\x05index\x12-\n" +
-	"\x06breaks\x18\v \x01(\v2\x15.claudefs.wire.BreaksR\x06breaks\"\xce\x01\n" +
+	"\x06breaks\x18\v \x01(\v2\x15.claudefs.wire.BreaksR\x06breaks\x12+\n" +
+	"\x03now\x18\f \x01(\v2\x19.claudefs.wire.LeaderTimeR\x03now\"\xce\x01\n" +
 	"\x04Loss\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05files\x18\x02 \x01(\x04R\x05files\x12\x14\n" +
@@ -12933,7 +13052,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"FileBackup\x12\x1d\n" +
 	"\n" +
 	"created_ns\x18\x01 \x01(\x10R\tcreatedNs\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\fR\x04path\"\xc5\x03\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\"\xdf\x03\n" +
 	"\x05Admin\x12\x12\n" +
 	"\x04verb\x18\x01 \x01(\rR\x04verb\x12\x16\n" +
 	"\x06device\x18\x02 \x01(\rR\x06device\x12\x12\n" +
@@ -12954,7 +13073,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05grant\x18\x0f \x01(\v2\x14.claudefs.wire.GrantR\x05grant\x12\x12\n" +
 	"\x04uses\x18\x10 \x01(\rR\x04uses\x12.\n" +
 	"\x05limit\x18\x11 \x01(\v2\x18.claudefs.wire.RateLimitR\x05limit\x12\x12\n" +
-	"\x04note\x18\x12 \x01(\tR\x04note\"d\n" +
+	"\x04note\x18\x12 \x01(\tR\x04note\x12\x18\n" +
+	"\aservice\x18\x13 \x01(\tR\aservice\"d\n" +
 	"\n" +
 	"AdminReply\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12\x12\n" +
@@ -13195,7 +13315,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 135)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 136)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),      // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),          // 1: claudefs.wire.Backup.Action
@@ -13208,303 +13328,306 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*PGEpoch)(nil),             // 8: claudefs.wire.PGEpoch
 	(*Op)(nil),                  // 9: claudefs.wire.Op
 	(*Command)(nil),             // 10: claudefs.wire.Command
-	(*Result)(nil),              // 11: claudefs.wire.Result
-	(*Reply)(nil),               // 12: claudefs.wire.Reply
-	(*Query)(nil),               // 13: claudefs.wire.Query
-	(*Scan)(nil),                // 14: claudefs.wire.Scan
-	(*Subscription)(nil),        // 15: claudefs.wire.Subscription
-	(*StripeRef)(nil),           // 16: claudefs.wire.StripeRef
-	(*StripeInfo)(nil),          // 17: claudefs.wire.StripeInfo
-	(*Window)(nil),              // 18: claudefs.wire.Window
-	(*GroupUsage)(nil),          // 19: claudefs.wire.GroupUsage
-	(*Dirent)(nil),              // 20: claudefs.wire.Dirent
-	(*Statfs)(nil),              // 21: claudefs.wire.Statfs
-	(*Freed)(nil),               // 22: claudefs.wire.Freed
-	(*Answer)(nil),              // 23: claudefs.wire.Answer
-	(*Quota)(nil),               // 24: claudefs.wire.Quota
-	(*Volume)(nil),              // 25: claudefs.wire.Volume
-	(*DirSnapshot)(nil),         // 26: claudefs.wire.DirSnapshot
-	(*Schedule)(nil),            // 27: claudefs.wire.Schedule
-	(*BackupRecord)(nil),        // 28: claudefs.wire.BackupRecord
-	(*Version)(nil),             // 29: claudefs.wire.Version
-	(*Link)(nil),                // 30: claudefs.wire.Link
-	(*Xattr)(nil),               // 31: claudefs.wire.Xattr
-	(*ScannedInode)(nil),        // 32: claudefs.wire.ScannedInode
-	(*ExtentRow)(nil),           // 33: claudefs.wire.ExtentRow
-	(*MixedRow)(nil),            // 34: claudefs.wire.MixedRow
-	(*Opened)(nil),              // 35: claudefs.wire.Opened
-	(*Lock)(nil),                // 36: claudefs.wire.Lock
-	(*Change)(nil),              // 37: claudefs.wire.Change
-	(*Consumer)(nil),            // 38: claudefs.wire.Consumer
-	(*SessionInfo)(nil),         // 39: claudefs.wire.SessionInfo
-	(*Watch)(nil),               // 40: claudefs.wire.Watch
-	(*Ack)(nil),                 // 41: claudefs.wire.Ack
-	(*WatchReply)(nil),          // 42: claudefs.wire.WatchReply
-	(*Recall)(nil),              // 43: claudefs.wire.Recall
-	(*WaitLock)(nil),            // 44: claudefs.wire.WaitLock
-	(*CA)(nil),                  // 45: claudefs.wire.CA
-	(*Token)(nil),               // 46: claudefs.wire.Token
-	(*Enrolled)(nil),            // 47: claudefs.wire.Enrolled
-	(*Enrol)(nil),               // 48: claudefs.wire.Enrol
-	(*EnrolReply)(nil),          // 49: claudefs.wire.EnrolReply
-	(*JoinQuery)(nil),           // 50: claudefs.wire.JoinQuery
-	(*JoinOffer)(nil),           // 51: claudefs.wire.JoinOffer
-	(*RateLimit)(nil),           // 52: claudefs.wire.RateLimit
-	(*GrantVolume)(nil),         // 53: claudefs.wire.GrantVolume
-	(*Grant)(nil),               // 54: claudefs.wire.Grant
-	(*GrantAncestor)(nil),       // 55: claudefs.wire.GrantAncestor
-	(*Confinement)(nil),         // 56: claudefs.wire.Confinement
-	(*AncestorPermissions)(nil), // 57: claudefs.wire.AncestorPermissions
-	(*EndingToken)(nil),         // 58: claudefs.wire.EndingToken
-	(*GrantFault)(nil),          // 59: claudefs.wire.GrantFault
-	(*ClientLimit)(nil),         // 60: claudefs.wire.ClientLimit
-	(*AccessRules)(nil),         // 61: claudefs.wire.AccessRules
-	(*GrantRule)(nil),           // 62: claudefs.wire.GrantRule
-	(*OwnerQuota)(nil),          // 63: claudefs.wire.OwnerQuota
-	(*Node)(nil),                // 64: claudefs.wire.Node
-	(*Device)(nil),              // 65: claudefs.wire.Device
-	(*Slot)(nil),                // 66: claudefs.wire.Slot
-	(*PG)(nil),                  // 67: claudefs.wire.PG
-	(*Map)(nil),                 // 68: claudefs.wire.Map
-	(*SparseMap)(nil),           // 69: claudefs.wire.SparseMap
-	(*Settings)(nil),            // 70: claudefs.wire.Settings
-	(*Job)(nil),                 // 71: claudefs.wire.Job
-	(*Heartbeat)(nil),           // 72: claudefs.wire.Heartbeat
-	(*MountRecovery)(nil),       // 73: claudefs.wire.MountRecovery
-	(*Gateway)(nil),             // 74: claudefs.wire.Gateway
-	(*Gateways)(nil),            // 75: claudefs.wire.Gateways
-	(*GatewaysReply)(nil),       // 76: claudefs.wire.GatewaysReply
-	(*AccessKey)(nil),           // 77: claudefs.wire.AccessKey
-	(*AccessKeys)(nil),          // 78: claudefs.wire.AccessKeys
-	(*AccessKeysReply)(nil),     // 79: claudefs.wire.AccessKeysReply
-	(*Backup)(nil),              // 80: claudefs.wire.Backup
-	(*BackupReply)(nil),         // 81: claudefs.wire.BackupReply
-	(*Keys)(nil),                // 82: claudefs.wire.Keys
-	(*KeysReply)(nil),           // 83: claudefs.wire.KeysReply
-	(*GroupKey)(nil),            // 84: claudefs.wire.GroupKey
-	(*DataKey)(nil),             // 85: claudefs.wire.DataKey
-	(*ServerKeys)(nil),          // 86: claudefs.wire.ServerKeys
-	(*KeyReport)(nil),           // 87: claudefs.wire.KeyReport
-	(*SpaceRequest)(nil),        // 88: claudefs.wire.SpaceRequest
-	(*SpaceGrant)(nil),          // 89: claudefs.wire.SpaceGrant
-	(*Replica)(nil),             // 90: claudefs.wire.Replica
-	(*Fill)(nil),                // 91: claudefs.wire.Fill
-	(*HeartbeatReply)(nil),      // 92: claudefs.wire.HeartbeatReply
-	(*Loss)(nil),                // 93: claudefs.wire.Loss
-	(*Replay)(nil),              // 94: claudefs.wire.Replay
-	(*MappedFile)(nil),          // 95: claudefs.wire.MappedFile
-	(*Breaks)(nil),              // 96: claudefs.wire.Breaks
-	(*StatusRequest)(nil),       // 97: claudefs.wire.StatusRequest
-	(*StatusReply)(nil),         // 98: claudefs.wire.StatusReply
-	(*WriteSpace)(nil),          // 99: claudefs.wire.WriteSpace
-	(*SpaceRefusal)(nil),        // 100: claudefs.wire.SpaceRefusal
-	(*FileBackup)(nil),          // 101: claudefs.wire.FileBackup
-	(*Admin)(nil),               // 102: claudefs.wire.Admin
-	(*AdminReply)(nil),          // 103: claudefs.wire.AdminReply
-	(*TopReply)(nil),            // 104: claudefs.wire.TopReply
-	(*OpStats)(nil),             // 105: claudefs.wire.OpStats
-	(*HotDir)(nil),              // 106: claudefs.wire.HotDir
-	(*Trace)(nil),               // 107: claudefs.wire.Trace
-	(*Slow)(nil),                // 108: claudefs.wire.Slow
-	(*SlowOp)(nil),              // 109: claudefs.wire.SlowOp
-	(*OpRecord)(nil),            // 110: claudefs.wire.OpRecord
-	(*OpStage)(nil),             // 111: claudefs.wire.OpStage
-	(*InspectReply)(nil),        // 112: claudefs.wire.InspectReply
-	(*HostReport)(nil),          // 113: claudefs.wire.HostReport
-	(*RoundTrip)(nil),           // 114: claudefs.wire.RoundTrip
-	(*FailedDevice)(nil),        // 115: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),          // 116: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),         // 117: claudefs.wire.ReportShard
-	(*Check)(nil),               // 118: claudefs.wire.Check
-	(*Restripe)(nil),            // 119: claudefs.wire.Restripe
-	(*RestripeReply)(nil),       // 120: claudefs.wire.RestripeReply
-	(*CheckReply)(nil),          // 121: claudefs.wire.CheckReply
-	(*Raft)(nil),                // 122: claudefs.wire.Raft
-	(*Snapshot)(nil),            // 123: claudefs.wire.Snapshot
-	(*SnapshotReply)(nil),       // 124: claudefs.wire.SnapshotReply
-	(*ShardKey)(nil),            // 125: claudefs.wire.ShardKey
-	(*PutShard)(nil),            // 126: claudefs.wire.PutShard
-	(*GetShard)(nil),            // 127: claudefs.wire.GetShard
-	(*ShardRange)(nil),          // 128: claudefs.wire.ShardRange
-	(*GetShardReply)(nil),       // 129: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),        // 130: claudefs.wire.DeleteShards
-	(*ListShards)(nil),          // 131: claudefs.wire.ListShards
-	(*ShardInfo)(nil),           // 132: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil),     // 133: claudefs.wire.ListShardsReply
-	(*SessionFault)(nil),        // 134: claudefs.wire.SessionFault
-	(*FetchState)(nil),          // 135: claudefs.wire.FetchState
-	(*ScheduleFailure)(nil),     // 136: claudefs.wire.ScheduleFailure
-	(*Mute)(nil),                // 137: claudefs.wire.Mute
-	(*Activity)(nil),            // 138: claudefs.wire.Activity
-	(*Outage)(nil),              // 139: claudefs.wire.Outage
-	(*Part)(nil),                // 140: claudefs.wire.Part
+	(*LeaderTime)(nil),          // 11: claudefs.wire.LeaderTime
+	(*Result)(nil),              // 12: claudefs.wire.Result
+	(*Reply)(nil),               // 13: claudefs.wire.Reply
+	(*Query)(nil),               // 14: claudefs.wire.Query
+	(*Scan)(nil),                // 15: claudefs.wire.Scan
+	(*Subscription)(nil),        // 16: claudefs.wire.Subscription
+	(*StripeRef)(nil),           // 17: claudefs.wire.StripeRef
+	(*StripeInfo)(nil),          // 18: claudefs.wire.StripeInfo
+	(*Window)(nil),              // 19: claudefs.wire.Window
+	(*GroupUsage)(nil),          // 20: claudefs.wire.GroupUsage
+	(*Dirent)(nil),              // 21: claudefs.wire.Dirent
+	(*Statfs)(nil),              // 22: claudefs.wire.Statfs
+	(*Freed)(nil),               // 23: claudefs.wire.Freed
+	(*Answer)(nil),              // 24: claudefs.wire.Answer
+	(*Quota)(nil),               // 25: claudefs.wire.Quota
+	(*Volume)(nil),              // 26: claudefs.wire.Volume
+	(*DirSnapshot)(nil),         // 27: claudefs.wire.DirSnapshot
+	(*Schedule)(nil),            // 28: claudefs.wire.Schedule
+	(*BackupRecord)(nil),        // 29: claudefs.wire.BackupRecord
+	(*Version)(nil),             // 30: claudefs.wire.Version
+	(*Link)(nil),                // 31: claudefs.wire.Link
+	(*Xattr)(nil),               // 32: claudefs.wire.Xattr
+	(*ScannedInode)(nil),        // 33: claudefs.wire.ScannedInode
+	(*ExtentRow)(nil),           // 34: claudefs.wire.ExtentRow
+	(*MixedRow)(nil),            // 35: claudefs.wire.MixedRow
+	(*Opened)(nil),              // 36: claudefs.wire.Opened
+	(*Lock)(nil),                // 37: claudefs.wire.Lock
+	(*Change)(nil),              // 38: claudefs.wire.Change
+	(*Consumer)(nil),            // 39: claudefs.wire.Consumer
+	(*SessionInfo)(nil),         // 40: claudefs.wire.SessionInfo
+	(*Watch)(nil),               // 41: claudefs.wire.Watch
+	(*Ack)(nil),                 // 42: claudefs.wire.Ack
+	(*WatchReply)(nil),          // 43: claudefs.wire.WatchReply
+	(*Recall)(nil),              // 44: claudefs.wire.Recall
+	(*WaitLock)(nil),            // 45: claudefs.wire.WaitLock
+	(*CA)(nil),                  // 46: claudefs.wire.CA
+	(*Token)(nil),               // 47: claudefs.wire.Token
+	(*Enrolled)(nil),            // 48: claudefs.wire.Enrolled
+	(*Enrol)(nil),               // 49: claudefs.wire.Enrol
+	(*EnrolReply)(nil),          // 50: claudefs.wire.EnrolReply
+	(*JoinQuery)(nil),           // 51: claudefs.wire.JoinQuery
+	(*JoinOffer)(nil),           // 52: claudefs.wire.JoinOffer
+	(*RateLimit)(nil),           // 53: claudefs.wire.RateLimit
+	(*GrantVolume)(nil),         // 54: claudefs.wire.GrantVolume
+	(*Grant)(nil),               // 55: claudefs.wire.Grant
+	(*GrantAncestor)(nil),       // 56: claudefs.wire.GrantAncestor
+	(*Confinement)(nil),         // 57: claudefs.wire.Confinement
+	(*AncestorPermissions)(nil), // 58: claudefs.wire.AncestorPermissions
+	(*EndingToken)(nil),         // 59: claudefs.wire.EndingToken
+	(*GrantFault)(nil),          // 60: claudefs.wire.GrantFault
+	(*ClientLimit)(nil),         // 61: claudefs.wire.ClientLimit
+	(*AccessRules)(nil),         // 62: claudefs.wire.AccessRules
+	(*GrantRule)(nil),           // 63: claudefs.wire.GrantRule
+	(*OwnerQuota)(nil),          // 64: claudefs.wire.OwnerQuota
+	(*Node)(nil),                // 65: claudefs.wire.Node
+	(*Device)(nil),              // 66: claudefs.wire.Device
+	(*Slot)(nil),                // 67: claudefs.wire.Slot
+	(*PG)(nil),                  // 68: claudefs.wire.PG
+	(*Map)(nil),                 // 69: claudefs.wire.Map
+	(*SparseMap)(nil),           // 70: claudefs.wire.SparseMap
+	(*Settings)(nil),            // 71: claudefs.wire.Settings
+	(*Job)(nil),                 // 72: claudefs.wire.Job
+	(*Heartbeat)(nil),           // 73: claudefs.wire.Heartbeat
+	(*MountRecovery)(nil),       // 74: claudefs.wire.MountRecovery
+	(*Gateway)(nil),             // 75: claudefs.wire.Gateway
+	(*Gateways)(nil),            // 76: claudefs.wire.Gateways
+	(*GatewaysReply)(nil),       // 77: claudefs.wire.GatewaysReply
+	(*AccessKey)(nil),           // 78: claudefs.wire.AccessKey
+	(*AccessKeys)(nil),          // 79: claudefs.wire.AccessKeys
+	(*AccessKeysReply)(nil),     // 80: claudefs.wire.AccessKeysReply
+	(*Backup)(nil),              // 81: claudefs.wire.Backup
+	(*BackupReply)(nil),         // 82: claudefs.wire.BackupReply
+	(*Keys)(nil),                // 83: claudefs.wire.Keys
+	(*KeysReply)(nil),           // 84: claudefs.wire.KeysReply
+	(*GroupKey)(nil),            // 85: claudefs.wire.GroupKey
+	(*DataKey)(nil),             // 86: claudefs.wire.DataKey
+	(*ServerKeys)(nil),          // 87: claudefs.wire.ServerKeys
+	(*KeyReport)(nil),           // 88: claudefs.wire.KeyReport
+	(*SpaceRequest)(nil),        // 89: claudefs.wire.SpaceRequest
+	(*SpaceGrant)(nil),          // 90: claudefs.wire.SpaceGrant
+	(*Replica)(nil),             // 91: claudefs.wire.Replica
+	(*Fill)(nil),                // 92: claudefs.wire.Fill
+	(*HeartbeatReply)(nil),      // 93: claudefs.wire.HeartbeatReply
+	(*Loss)(nil),                // 94: claudefs.wire.Loss
+	(*Replay)(nil),              // 95: claudefs.wire.Replay
+	(*MappedFile)(nil),          // 96: claudefs.wire.MappedFile
+	(*Breaks)(nil),              // 97: claudefs.wire.Breaks
+	(*StatusRequest)(nil),       // 98: claudefs.wire.StatusRequest
+	(*StatusReply)(nil),         // 99: claudefs.wire.StatusReply
+	(*WriteSpace)(nil),          // 100: claudefs.wire.WriteSpace
+	(*SpaceRefusal)(nil),        // 101: claudefs.wire.SpaceRefusal
+	(*FileBackup)(nil),          // 102: claudefs.wire.FileBackup
+	(*Admin)(nil),               // 103: claudefs.wire.Admin
+	(*AdminReply)(nil),          // 104: claudefs.wire.AdminReply
+	(*TopReply)(nil),            // 105: claudefs.wire.TopReply
+	(*OpStats)(nil),             // 106: claudefs.wire.OpStats
+	(*HotDir)(nil),              // 107: claudefs.wire.HotDir
+	(*Trace)(nil),               // 108: claudefs.wire.Trace
+	(*Slow)(nil),                // 109: claudefs.wire.Slow
+	(*SlowOp)(nil),              // 110: claudefs.wire.SlowOp
+	(*OpRecord)(nil),            // 111: claudefs.wire.OpRecord
+	(*OpStage)(nil),             // 112: claudefs.wire.OpStage
+	(*InspectReply)(nil),        // 113: claudefs.wire.InspectReply
+	(*HostReport)(nil),          // 114: claudefs.wire.HostReport
+	(*RoundTrip)(nil),           // 115: claudefs.wire.RoundTrip
+	(*FailedDevice)(nil),        // 116: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),          // 117: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),         // 118: claudefs.wire.ReportShard
+	(*Check)(nil),               // 119: claudefs.wire.Check
+	(*Restripe)(nil),            // 120: claudefs.wire.Restripe
+	(*RestripeReply)(nil),       // 121: claudefs.wire.RestripeReply
+	(*CheckReply)(nil),          // 122: claudefs.wire.CheckReply
+	(*Raft)(nil),                // 123: claudefs.wire.Raft
+	(*Snapshot)(nil),            // 124: claudefs.wire.Snapshot
+	(*SnapshotReply)(nil),       // 125: claudefs.wire.SnapshotReply
+	(*ShardKey)(nil),            // 126: claudefs.wire.ShardKey
+	(*PutShard)(nil),            // 127: claudefs.wire.PutShard
+	(*GetShard)(nil),            // 128: claudefs.wire.GetShard
+	(*ShardRange)(nil),          // 129: claudefs.wire.ShardRange
+	(*GetShardReply)(nil),       // 130: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),        // 131: claudefs.wire.DeleteShards
+	(*ListShards)(nil),          // 132: claudefs.wire.ListShards
+	(*ShardInfo)(nil),           // 133: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil),     // 134: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),        // 135: claudefs.wire.SessionFault
+	(*FetchState)(nil),          // 136: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil),     // 137: claudefs.wire.ScheduleFailure
+	(*Mute)(nil),                // 138: claudefs.wire.Mute
+	(*Activity)(nil),            // 139: claudefs.wire.Activity
+	(*Outage)(nil),              // 140: claudefs.wire.Outage
+	(*Part)(nil),                // 141: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
 	7,   // 1: claudefs.wire.Op.extents:type_name -> claudefs.wire.Extent
 	7,   // 2: claudefs.wire.Op.expect:type_name -> claudefs.wire.Extent
 	8,   // 3: claudefs.wire.Op.epochs:type_name -> claudefs.wire.PGEpoch
-	64,  // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
-	65,  // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
-	67,  // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
-	71,  // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
-	36,  // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
-	45,  // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
-	46,  // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
-	47,  // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
-	70,  // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
-	24,  // 13: claudefs.wire.Op.quota:type_name -> claudefs.wire.Quota
+	65,  // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
+	66,  // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
+	68,  // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
+	72,  // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
+	37,  // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
+	46,  // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
+	47,  // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
+	48,  // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
+	71,  // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
+	25,  // 13: claudefs.wire.Op.quota:type_name -> claudefs.wire.Quota
 	9,   // 14: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
-	6,   // 15: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
-	6,   // 16: claudefs.wire.Result.dir:type_name -> claudefs.wire.Attr
-	6,   // 17: claudefs.wire.Result.new_dir:type_name -> claudefs.wire.Attr
-	11,  // 18: claudefs.wire.Reply.results:type_name -> claudefs.wire.Result
-	16,  // 19: claudefs.wire.Query.stripes:type_name -> claudefs.wire.StripeRef
-	36,  // 20: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
-	14,  // 21: claudefs.wire.Query.scan:type_name -> claudefs.wire.Scan
-	15,  // 22: claudefs.wire.Query.subscription:type_name -> claudefs.wire.Subscription
-	16,  // 23: claudefs.wire.StripeInfo.ref:type_name -> claudefs.wire.StripeRef
-	6,   // 24: claudefs.wire.Dirent.attr:type_name -> claudefs.wire.Attr
-	6,   // 25: claudefs.wire.Answer.attr:type_name -> claudefs.wire.Attr
-	6,   // 26: claudefs.wire.Answer.dir:type_name -> claudefs.wire.Attr
-	20,  // 27: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
-	7,   // 28: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
-	21,  // 29: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
-	68,  // 30: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
-	22,  // 31: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
-	17,  // 32: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
-	18,  // 33: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
-	18,  // 34: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
-	19,  // 35: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
-	36,  // 36: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
-	37,  // 37: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
-	38,  // 38: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
-	39,  // 39: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
-	46,  // 40: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
-	47,  // 41: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
-	35,  // 42: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
-	24,  // 43: claudefs.wire.Answer.room:type_name -> claudefs.wire.Quota
-	25,  // 44: claudefs.wire.Answer.volumes:type_name -> claudefs.wire.Volume
-	26,  // 45: claudefs.wire.Answer.snapshots:type_name -> claudefs.wire.DirSnapshot
-	27,  // 46: claudefs.wire.Answer.schedules:type_name -> claudefs.wire.Schedule
-	28,  // 47: claudefs.wire.Answer.backups:type_name -> claudefs.wire.BackupRecord
-	32,  // 48: claudefs.wire.Answer.inodes:type_name -> claudefs.wire.ScannedInode
-	33,  // 49: claudefs.wire.Answer.rows:type_name -> claudefs.wire.ExtentRow
-	54,  // 50: claudefs.wire.Answer.grants:type_name -> claudefs.wire.Grant
-	60,  // 51: claudefs.wire.Answer.client_limits:type_name -> claudefs.wire.ClientLimit
-	63,  // 52: claudefs.wire.Answer.owner_quotas:type_name -> claudefs.wire.OwnerQuota
-	34,  // 53: claudefs.wire.Answer.sparse_rows:type_name -> claudefs.wire.MixedRow
-	24,  // 54: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
-	29,  // 55: claudefs.wire.Link.version:type_name -> claudefs.wire.Version
-	6,   // 56: claudefs.wire.ScannedInode.attr:type_name -> claudefs.wire.Attr
-	29,  // 57: claudefs.wire.ScannedInode.content:type_name -> claudefs.wire.Version
-	29,  // 58: claudefs.wire.ScannedInode.permissions:type_name -> claudefs.wire.Version
-	29,  // 59: claudefs.wire.ScannedInode.times:type_name -> claudefs.wire.Version
-	30,  // 60: claudefs.wire.ScannedInode.links:type_name -> claudefs.wire.Link
-	31,  // 61: claudefs.wire.ScannedInode.xattrs:type_name -> claudefs.wire.Xattr
-	7,   // 62: claudefs.wire.ExtentRow.extent:type_name -> claudefs.wire.Extent
-	33,  // 63: claudefs.wire.MixedRow.row:type_name -> claudefs.wire.ExtentRow
-	6,   // 64: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
-	7,   // 65: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
-	6,   // 66: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
-	7,   // 67: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
-	41,  // 68: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
-	6,   // 69: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
-	43,  // 70: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
-	36,  // 71: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
-	50,  // 72: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
-	51,  // 73: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
-	53,  // 74: claudefs.wire.Grant.volumes:type_name -> claudefs.wire.GrantVolume
-	52,  // 75: claudefs.wire.Grant.limit:type_name -> claudefs.wire.RateLimit
-	55,  // 76: claudefs.wire.Grant.ancestors:type_name -> claudefs.wire.GrantAncestor
-	54,  // 77: claudefs.wire.Confinement.grant:type_name -> claudefs.wire.Grant
-	57,  // 78: claudefs.wire.Confinement.ancestors:type_name -> claudefs.wire.AncestorPermissions
-	52,  // 79: claudefs.wire.ClientLimit.limit:type_name -> claudefs.wire.RateLimit
-	62,  // 80: claudefs.wire.AccessRules.grants:type_name -> claudefs.wire.GrantRule
-	60,  // 81: claudefs.wire.AccessRules.clients:type_name -> claudefs.wire.ClientLimit
-	52,  // 82: claudefs.wire.GrantRule.limit:type_name -> claudefs.wire.RateLimit
-	24,  // 83: claudefs.wire.OwnerQuota.quota:type_name -> claudefs.wire.Quota
-	66,  // 84: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
-	64,  // 85: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
-	65,  // 86: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
-	67,  // 87: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
-	71,  // 88: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
-	70,  // 89: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
-	56,  // 90: claudefs.wire.Map.confinement:type_name -> claudefs.wire.Confinement
-	69,  // 91: claudefs.wire.Map.sparse:type_name -> claudefs.wire.SparseMap
-	64,  // 92: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
-	65,  // 93: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
-	91,  // 94: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
-	90,  // 95: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
-	88,  // 96: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
-	74,  // 97: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
-	87,  // 98: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
-	52,  // 99: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	138, // 100: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
-	94,  // 101: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
-	93,  // 102: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
-	95,  // 103: claudefs.wire.Heartbeat.mapped_files:type_name -> claudefs.wire.MappedFile
-	73,  // 104: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
-	74,  // 105: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
-	0,   // 106: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
-	77,  // 107: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
-	77,  // 108: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
-	1,   // 109: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
-	2,   // 110: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
-	84,  // 111: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
-	85,  // 112: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
-	86,  // 113: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
-	61,  // 114: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
-	87,  // 115: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
-	89,  // 116: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
-	52,  // 117: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
-	96,  // 118: claudefs.wire.HeartbeatReply.breaks:type_name -> claudefs.wire.Breaks
-	68,  // 119: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	21,  // 120: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	19,  // 121: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	74,  // 122: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	101, // 123: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	137, // 124: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
-	134, // 125: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
-	93,  // 126: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
-	95,  // 127: claudefs.wire.StatusReply.mapped_files:type_name -> claudefs.wire.MappedFile
-	139, // 128: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
-	14,  // 129: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
-	136, // 130: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
-	59,  // 131: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
-	58,  // 132: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
-	99,  // 133: claudefs.wire.StatusReply.write_space:type_name -> claudefs.wire.WriteSpace
-	100, // 134: claudefs.wire.WriteSpace.refusal:type_name -> claudefs.wire.SpaceRefusal
-	54,  // 135: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
-	52,  // 136: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
-	105, // 137: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	106, // 138: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	105, // 139: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	109, // 140: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	110, // 141: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	111, // 142: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	116, // 143: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	91,  // 144: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	115, // 145: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	140, // 146: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	113, // 147: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
-	114, // 148: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
-	132, // 149: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
-	125, // 150: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	18,  // 151: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	125, // 152: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	125, // 153: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	128, // 154: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
-	125, // 155: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	125, // 156: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	125, // 157: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	132, // 158: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	90,  // 159: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	160, // [160:160] is the sub-list for method output_type
-	160, // [160:160] is the sub-list for method input_type
-	160, // [160:160] is the sub-list for extension type_name
-	160, // [160:160] is the sub-list for extension extendee
-	0,   // [0:160] is the sub-list for field type_name
+	11,  // 15: claudefs.wire.Command.deadline:type_name -> claudefs.wire.LeaderTime
+	6,   // 16: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
+	6,   // 17: claudefs.wire.Result.dir:type_name -> claudefs.wire.Attr
+	6,   // 18: claudefs.wire.Result.new_dir:type_name -> claudefs.wire.Attr
+	12,  // 19: claudefs.wire.Reply.results:type_name -> claudefs.wire.Result
+	17,  // 20: claudefs.wire.Query.stripes:type_name -> claudefs.wire.StripeRef
+	37,  // 21: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
+	15,  // 22: claudefs.wire.Query.scan:type_name -> claudefs.wire.Scan
+	16,  // 23: claudefs.wire.Query.subscription:type_name -> claudefs.wire.Subscription
+	17,  // 24: claudefs.wire.StripeInfo.ref:type_name -> claudefs.wire.StripeRef
+	6,   // 25: claudefs.wire.Dirent.attr:type_name -> claudefs.wire.Attr
+	6,   // 26: claudefs.wire.Answer.attr:type_name -> claudefs.wire.Attr
+	6,   // 27: claudefs.wire.Answer.dir:type_name -> claudefs.wire.Attr
+	21,  // 28: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
+	7,   // 29: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
+	22,  // 30: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
+	69,  // 31: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
+	23,  // 32: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
+	18,  // 33: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
+	19,  // 34: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
+	19,  // 35: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
+	20,  // 36: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
+	37,  // 37: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
+	38,  // 38: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
+	39,  // 39: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
+	40,  // 40: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
+	47,  // 41: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
+	48,  // 42: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
+	36,  // 43: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
+	25,  // 44: claudefs.wire.Answer.room:type_name -> claudefs.wire.Quota
+	26,  // 45: claudefs.wire.Answer.volumes:type_name -> claudefs.wire.Volume
+	27,  // 46: claudefs.wire.Answer.snapshots:type_name -> claudefs.wire.DirSnapshot
+	28,  // 47: claudefs.wire.Answer.schedules:type_name -> claudefs.wire.Schedule
+	29,  // 48: claudefs.wire.Answer.backups:type_name -> claudefs.wire.BackupRecord
+	33,  // 49: claudefs.wire.Answer.inodes:type_name -> claudefs.wire.ScannedInode
+	34,  // 50: claudefs.wire.Answer.rows:type_name -> claudefs.wire.ExtentRow
+	55,  // 51: claudefs.wire.Answer.grants:type_name -> claudefs.wire.Grant
+	61,  // 52: claudefs.wire.Answer.client_limits:type_name -> claudefs.wire.ClientLimit
+	64,  // 53: claudefs.wire.Answer.owner_quotas:type_name -> claudefs.wire.OwnerQuota
+	35,  // 54: claudefs.wire.Answer.sparse_rows:type_name -> claudefs.wire.MixedRow
+	25,  // 55: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
+	30,  // 56: claudefs.wire.Link.version:type_name -> claudefs.wire.Version
+	6,   // 57: claudefs.wire.ScannedInode.attr:type_name -> claudefs.wire.Attr
+	30,  // 58: claudefs.wire.ScannedInode.content:type_name -> claudefs.wire.Version
+	30,  // 59: claudefs.wire.ScannedInode.permissions:type_name -> claudefs.wire.Version
+	30,  // 60: claudefs.wire.ScannedInode.times:type_name -> claudefs.wire.Version
+	31,  // 61: claudefs.wire.ScannedInode.links:type_name -> claudefs.wire.Link
+	32,  // 62: claudefs.wire.ScannedInode.xattrs:type_name -> claudefs.wire.Xattr
+	7,   // 63: claudefs.wire.ExtentRow.extent:type_name -> claudefs.wire.Extent
+	34,  // 64: claudefs.wire.MixedRow.row:type_name -> claudefs.wire.ExtentRow
+	6,   // 65: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
+	7,   // 66: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
+	6,   // 67: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
+	7,   // 68: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
+	42,  // 69: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
+	6,   // 70: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
+	44,  // 71: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
+	37,  // 72: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
+	51,  // 73: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
+	52,  // 74: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
+	54,  // 75: claudefs.wire.Grant.volumes:type_name -> claudefs.wire.GrantVolume
+	53,  // 76: claudefs.wire.Grant.limit:type_name -> claudefs.wire.RateLimit
+	56,  // 77: claudefs.wire.Grant.ancestors:type_name -> claudefs.wire.GrantAncestor
+	55,  // 78: claudefs.wire.Confinement.grant:type_name -> claudefs.wire.Grant
+	58,  // 79: claudefs.wire.Confinement.ancestors:type_name -> claudefs.wire.AncestorPermissions
+	53,  // 80: claudefs.wire.ClientLimit.limit:type_name -> claudefs.wire.RateLimit
+	63,  // 81: claudefs.wire.AccessRules.grants:type_name -> claudefs.wire.GrantRule
+	61,  // 82: claudefs.wire.AccessRules.clients:type_name -> claudefs.wire.ClientLimit
+	53,  // 83: claudefs.wire.GrantRule.limit:type_name -> claudefs.wire.RateLimit
+	25,  // 84: claudefs.wire.OwnerQuota.quota:type_name -> claudefs.wire.Quota
+	67,  // 85: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
+	65,  // 86: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
+	66,  // 87: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
+	68,  // 88: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
+	72,  // 89: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
+	71,  // 90: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
+	57,  // 91: claudefs.wire.Map.confinement:type_name -> claudefs.wire.Confinement
+	70,  // 92: claudefs.wire.Map.sparse:type_name -> claudefs.wire.SparseMap
+	65,  // 93: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
+	66,  // 94: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
+	92,  // 95: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
+	91,  // 96: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
+	89,  // 97: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
+	75,  // 98: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
+	88,  // 99: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
+	53,  // 100: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
+	139, // 101: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	95,  // 102: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
+	94,  // 103: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
+	96,  // 104: claudefs.wire.Heartbeat.mapped_files:type_name -> claudefs.wire.MappedFile
+	74,  // 105: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
+	75,  // 106: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
+	0,   // 107: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
+	78,  // 108: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
+	78,  // 109: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
+	1,   // 110: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
+	2,   // 111: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
+	85,  // 112: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
+	86,  // 113: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
+	87,  // 114: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
+	62,  // 115: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
+	88,  // 116: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
+	90,  // 117: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	53,  // 118: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
+	97,  // 119: claudefs.wire.HeartbeatReply.breaks:type_name -> claudefs.wire.Breaks
+	11,  // 120: claudefs.wire.HeartbeatReply.now:type_name -> claudefs.wire.LeaderTime
+	69,  // 121: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	22,  // 122: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	20,  // 123: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	75,  // 124: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
+	102, // 125: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
+	138, // 126: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
+	135, // 127: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	94,  // 128: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
+	96,  // 129: claudefs.wire.StatusReply.mapped_files:type_name -> claudefs.wire.MappedFile
+	140, // 130: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	15,  // 131: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
+	137, // 132: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	60,  // 133: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
+	59,  // 134: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
+	100, // 135: claudefs.wire.StatusReply.write_space:type_name -> claudefs.wire.WriteSpace
+	101, // 136: claudefs.wire.WriteSpace.refusal:type_name -> claudefs.wire.SpaceRefusal
+	55,  // 137: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	53,  // 138: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	106, // 139: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	107, // 140: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	106, // 141: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	110, // 142: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	111, // 143: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	112, // 144: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	117, // 145: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	92,  // 146: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	116, // 147: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	141, // 148: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	114, // 149: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
+	115, // 150: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
+	133, // 151: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
+	126, // 152: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	19,  // 153: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	126, // 154: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	126, // 155: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	129, // 156: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
+	126, // 157: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	126, // 158: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	126, // 159: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	133, // 160: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	91,  // 161: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	162, // [162:162] is the sub-list for method output_type
+	162, // [162:162] is the sub-list for method input_type
+	162, // [162:162] is the sub-list for extension type_name
+	162, // [162:162] is the sub-list for extension extendee
+	0,   // [0:162] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -13513,14 +13636,14 @@ func file_wire_wirepb_wire_proto_init() {
 		return
 	}
 	file_wire_wirepb_monitor_proto_init()
-	file_wire_wirepb_wire_proto_msgTypes[37].OneofWrappers = []any{}
+	file_wire_wirepb_wire_proto_msgTypes[38].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   135,
+			NumMessages:   136,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
