@@ -106,7 +106,7 @@ func newKeyStatus(s *conn.State, reply *wirepb.KeysReply) *KeyStatus {
 		status.Stalled = "stripes are not rewritten while a device is down"
 	case s.Map.Settings.ReclaimHeld:
 		status.Stalled = `stripes are not rewritten after a recovery until you run "cfs admin fsck"`
-	case lacksSpareSpace(s):
+	case rotationLacksSpace(s):
 		status.Stalled = rewritesPaused
 	}
 	return status

@@ -16,6 +16,11 @@ func lacksSpareSpace(s *conn.State) bool {
 	return total > 0 && layout.Spare(s.Reply.Statfs.GetFreeBytes(), total) == 0
 }
 
+func rotationLacksSpace(s *conn.State) bool {
+	total := s.Reply.Statfs.GetTotalBytes()
+	return total > 0 && layout.RotationSpare(s.Map.Encryption, s.Reply.Statfs.GetFreeBytes(), total) == 0
+}
+
 // checkRewrites reports data that has to leave its group, and waits for space or for backups.
 func (h *Health) checkRewrites(s *conn.State) {
 	stranded, target := placement.Stranded(s.Map, groupUsage(s)), layout.Target(s.Map).Protection()
@@ -24,6 +29,7 @@ func (h *Health) checkRewrites(s *conn.State) {
 		switch n := dataBytes(&g, s.Usage[g.ID]); {
 		case stranded[g.ID]:
 			leaving += n
+		case g.Key != s.Map.Encryption.Key && !rotationLacksSpace(s): // It is being rewritten.
 		case g.Key != s.Map.Encryption.Key || g.Protection().Less(target):
 			outdated += n
 		}

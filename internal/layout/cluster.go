@@ -224,12 +224,20 @@ func WorthNarrowing(free, capacity uint64) bool { return free > capacity/16 }
 // users.
 const ReserveParts = 8
 
-// Reserve returns the space that a rebuild leaves to users, given the free space when it begins.
-// Unlike optional work, a rebuild may always take a quarter of that for the weakest stripes.
+// Reserve returns the space that a rebuild or a key rotation leaves to users, given the free space
+// when it begins. Unlike optional work, it may always take a quarter of that.
 func Reserve(free, capacity uint64) uint64 { return min(capacity/ReserveParts, free/4*3) }
 
 // Spare returns how much of the free space optional background work may fill.
 func Spare(free, capacity uint64) uint64 { return free - min(free, capacity/ReserveParts) }
+
+// RotationSpare returns how much of the free space the current key rotation may fill.
+func RotationSpare(e cfs.Encryption, free, capacity uint64) uint64 {
+	if e.ReserveBytes == 0 {
+		return Spare(free, capacity)
+	}
+	return max(Spare(free, capacity), free-min(free, e.ReserveBytes))
+}
 
 // releaseGain is the least that giving up backups must add to the free space, as 1/releaseGain.
 const releaseGain = 8

@@ -37,8 +37,9 @@ func (qr *querier) isWorthCompacting(s *schema.Stripe, x *cfs.Extent, p *Restrip
 	return hasDeadBytes(s, ratio) && !(s.Moved && qr.relocatedTo(schema.RefOf(x)) != nil)
 }
 
-// sparseRows returns those of the rows that should be copied alone now, by volume.
-func (qr *querier) sparseRows(rows []cfs.ExtentRow, p *RestripePolicy, spare uint64) (out []cfs.MixedRow) {
+// sparseRows returns those of the rows that should be copied alone now, by volume. taken is the
+// space that other copies need.
+func (qr *querier) sparseRows(rows []cfs.ExtentRow, p *RestripePolicy, taken uint64) (out []cfs.MixedRow) {
 	volumes := map[cfs.StripeRef]cfs.VolumeID{}
 	rows = slices.DeleteFunc(rows, func(r cfs.ExtentRow) bool {
 		s, ok := qr.stripe(schema.RefOf(&r.Extent))
@@ -47,7 +48,7 @@ func (qr *querier) sparseRows(rows []cfs.ExtentRow, p *RestripePolicy, spare uin
 		}
 		return !ok
 	})
-	rows = qr.affordable(rows, &spare, func(cfs.PGID) bool { return true })
+	rows = qr.affordable(rows, p, &taken, func(cfs.PGID) bool { return true })
 	// A copy of one version of a row also serves the versions that have a part of its bytes.
 	slices.SortFunc(rows, func(a, b cfs.ExtentRow) int {
 		return cmp.Or(compareRows(a, b), cmp.Compare(a.Extent.StripeOff, b.Extent.StripeOff), cmp.Compare(b.Extent.Len, a.Extent.Len))

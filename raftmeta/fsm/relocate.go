@@ -47,7 +47,7 @@ func (p *RestripePolicy) groupsToLeave(m *cfs.Map) map[cfs.PGID]urgency {
 		case g.Writable && !m.Encryption.MayWrite(&g):
 			return nil // The groups of a new key are not planned yet.
 		case g.Writable && !detours[g.ID]:
-		case g.Key != m.Encryption.Key && !p.degraded && !p.cramped && !narrowed && !p.reclaimHeld:
+		case g.Key != m.Encryption.Key && !p.degraded && (!p.cramped || p.keySpare > 0) && !narrowed && !p.reclaimHeld:
 			leave[g.ID] = moves
 		case p.stranded[g.ID] || !p.cramped && g.Protection().Less(p.weakest) && p.mayRewrite(g.Geometry):
 			leave[g.ID] = movesIfShared
@@ -105,10 +105,10 @@ func (qr *querier) relocations(q *cfs.Query, p *RestripePolicy, a *cfs.Answer) {
 			alone = append(alone, r)
 		}
 	}
-	spare := p.spare
-	a.Rows = qr.affordable(a.Rows, &spare, func(pg cfs.PGID) bool { return p.leave[pg] > movesIfCheaper })
+	var taken uint64
+	a.Rows = qr.affordable(a.Rows, p, &taken, func(pg cfs.PGID) bool { return p.leave[pg] > movesIfCheaper })
 	a.Rows = slices.CompactFunc(a.Rows, func(x, y cfs.ExtentRow) bool { return compareRows(x, y) == 0 })
-	a.SparseRows = qr.sparseRows(alone, p, spare)
+	a.SparseRows = qr.sparseRows(alone, p, taken)
 }
 
 // groupRows answers a cfs.QueryGroupRows.
@@ -135,10 +135,18 @@ func (qr *querier) rowsIn(selects func(*cfs.Extent) bool, q *cfs.Query, a *cfs.A
 	})
 }
 
-// affordable drops the rows for whose stripes there is no space. A copy takes spare space unless it
+// spareFor returns the bytes of file data that copies of a group's stripes may take.
+func (p *RestripePolicy) spareFor(pg cfs.PGID) uint64 {
+	if p.leave[pg] == moves {
+		return p.keySpare
+	}
+	return p.spare
+}
+
+// affordable drops the rows for whose stripes there is no space. A copy adds to taken unless it
 // exists already, or moving these rows frees the old stripe. A stripe that a backup retains is
 // copied only in the groups that evenIfRetained accepts.
-func (qr *querier) affordable(rows []cfs.ExtentRow, spare *uint64, evenIfRetained func(cfs.PGID) bool) []cfs.ExtentRow {
+func (qr *querier) affordable(rows []cfs.ExtentRow, p *RestripePolicy, taken *uint64, evenIfRetained func(cfs.PGID) bool) []cfs.ExtentRow {
 	refs := map[cfs.StripeRef]uint32{}
 	for i := range rows {
 		refs[schema.RefOf(&rows[i].Extent)]++
@@ -153,10 +161,10 @@ func (qr *querier) affordable(rows []cfs.ExtentRow, spare *uint64, evenIfRetaine
 		retained := ok && qr.retainer(s, schema.Forever) != nil
 		switch waits[ref] = false; {
 		case !ok, !retained && refs[ref] >= s.Refs, s.Moved && qr.relocatedTo(ref) != nil:
-		case *spare == 0, retained && !evenIfRetained(ref.PG):
+		case *taken >= p.spareFor(ref.PG), retained && !evenIfRetained(ref.PG):
 			waits[ref] = true
 		default:
-			*spare -= min(*spare, uint64(s.Len))
+			*taken += uint64(s.Len)
 		}
 		return waits[ref]
 	})

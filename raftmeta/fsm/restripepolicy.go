@@ -31,6 +31,7 @@ type RestripePolicy struct {
 	degraded    bool                 // new stripes are less safe than with all devices up
 	tolerated   uint64               // hundredths by which a window may exceed its ideal size
 	spare       uint64               // bytes of file data that copies of retained stripes may take
+	keySpare    uint64               // the same for stripes with an old key; at least spare
 	cramped     bool                 // there is no room for windows to grow
 	reclaimHeld bool                 // freed stripes are not deleted
 	leave       map[cfs.PGID]urgency // the groups whose stripes should be relocated
@@ -91,7 +92,7 @@ func (qr *querier) restripePolicy(m *cfs.Map) *RestripePolicy {
 	p.small, p.weakest = cmp.Or(p.small, p.best), weakest
 	p.degraded = weakest.Less(layout.Target(m).Protection())
 	total, free := layout.Space(m, usage)
-	p.spare = layout.Spare(free, total)
+	p.spare, p.keySpare = layout.Spare(free, total), layout.RotationSpare(m.Encryption, free, total)
 	crowded := crowdedDevices(m, usage)
 	p.confined = map[cfs.PGID]bool{}
 	for _, g := range m.Groups {

@@ -39,6 +39,9 @@ func (qr *querier) space(m *cfs.Map) *Space {
 	return s
 }
 
+// Reserve returns the bytes of file data that a background move leaves to users if it begins now.
+func (s *Space) Reserve() uint64 { return layout.Reserve(s.free, s.total) }
+
 // WithFreeLimit returns a copy of s whose Statfs reports at most so many free bytes.
 func (s *Space) WithFreeLimit(bytes uint64) *Space {
 	limited := *s

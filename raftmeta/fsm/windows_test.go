@@ -484,7 +484,7 @@ func TestWindowsAreCheap(t *testing.T) {
 	if err != nil || len(a.Windows) > 0 || a.More {
 		t.Fatalf("%+v %v", a, err)
 	}
-	if l.gets > stripes+27 || l.rows > stripes+stripes/windowPage+50 {
+	if l.gets > stripes+28 || l.rows > stripes+stripes/windowPage+50 {
 		t.Errorf("%d stripes cost %d lookups and %d rows", stripes, l.gets, l.rows)
 	}
 }

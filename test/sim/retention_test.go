@@ -34,6 +34,36 @@ func TestRestriperPausesBeforeBackupFillsTheCluster(t *testing.T) {
 	})
 }
 
+// A rotation that begins in the last eighth takes a quarter of the free space, also across an
+// election.
+func TestRotationLeavesThreeQuartersOfScarceSpace(t *testing.T) {
+	p := threeServers()
+	p.Encrypt, p.Restripe, p.DeviceBytes = true, true, 2*p.Sites[0].smallDeviceBytes()
+	simulate(t, p, func(r *run) {
+		s, ctx := r.sites[0], within(settleTimeout)
+		free := func() uint64 {
+			status, err := s.Admin.Status(ctx)
+			r.must(err)
+			return status.Space.Free
+		}
+		s.put("file", content(1, 0, int(s.awaitHealthy().Space.Free/100*88)))
+		r.must(s.backUp(ctx, r.rng))
+		before := free()
+		r.must(errorOf(s.Admin.RotateKey(ctx, admin.Options{})))
+		time.Sleep(30 * time.Second)
+		leader, _ := s.leader()
+		r.must(leader.Stop())
+		leader.Start()
+		time.Sleep(time.Minute)
+		s.awaitStatus(waitsForBackups)
+		// The last copy may cross the limit.
+		if after := free(); after > before/4*3 || after+uint64(cfs.Geo4p2.MaxData()) < before/4*3 {
+			r.violated("the rotation left %d of %d free bytes, want three quarters", after, before)
+		}
+		r.must(probe(s.steady[0], s.steady[1]))
+	})
+}
+
 // The remaining devices are too few for the stripes that the backup retains.
 func TestDrainReportsThatItWaitsForBackups(t *testing.T) {
 	p := threeServers()

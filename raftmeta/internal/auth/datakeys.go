@@ -68,6 +68,19 @@ func AddDataKeyOp(wrapper *masterkey.Key) cfs.Op {
 	return cfs.Op{Kind: cfs.OpAddDataKey, Value: wrapper.Wrap(dataKeyPurpose, secret)}
 }
 
+// beginRotationOp is AddDataKeyOp with the reserve that the rewrite of the existing data leaves.
+func (d *DataKeys) beginRotationOp(wrapper *masterkey.Key) (cfs.Op, error) {
+	op, m := AddDataKeyOp(wrapper), d.log.Map()
+	if m.Level < cfs.LevelContainment {
+		return op, nil
+	}
+	space, err := control.Read(d.log, func(r fsm.Reader) (*fsm.Space, error) { return fsm.MeasureSpace(r, m) })
+	if err == nil {
+		op.Attr.Size = space.Reserve()
+	}
+	return op, err
+}
+
 func (d *DataKeys) unwrap(k cfs.DataKey) ([]byte, error) {
 	secret, err := d.cfg.MasterKeys.Unwrap(dataKeyPurpose, k.Secret)
 	if err != nil {
@@ -122,7 +135,11 @@ func (d *DataKeys) AdoptMasterKey(ctx context.Context) error {
 	}
 	if len(keys) == 0 {
 		d.cfg.Logger.Info("turning encryption on: every server has the master key", "master_key", key.Fingerprint().String())
-		return control.Commit(ctx, d.log, AddDataKeyOp(key))
+		op, err := d.beginRotationOp(key)
+		if err != nil {
+			return err
+		}
+		return control.Commit(ctx, d.log, op)
 	}
 	ops := make([]cfs.Op, len(keys))
 	for i, k := range keys {
@@ -155,7 +172,11 @@ func (d *DataKeys) rotate(ctx context.Context, replaces cfs.KeyID) error {
 	if err != nil {
 		return cfs.E("rotate the data key", cfs.Denied, err)
 	}
-	reply, err := d.log.Propose(ctx, AddDataKeyOp(wrapper))
+	op, err := d.beginRotationOp(wrapper)
+	if err != nil {
+		return err
+	}
+	reply, err := d.log.Propose(ctx, op)
 	switch {
 	case err != nil:
 		return err

@@ -9,7 +9,9 @@ import (
 )
 
 func (r Reader) encryption() cfs.Encryption {
-	return cfs.Encryption{Key: cfs.KeyID(r.Counter(schema.CurrentDataKey)), FirstGroup: cfs.PGID(r.Counter(schema.FirstGroup))}
+	return cfs.Encryption{
+		Key: cfs.KeyID(r.Counter(schema.CurrentDataKey)), FirstGroup: cfs.PGID(r.Counter(schema.FirstGroup)), ReserveBytes: r.Counter(schema.KeyReserve),
+	}
 }
 
 func (ed Editor) addDataKey(op *cfs.Op) cfs.Kind {
@@ -24,6 +26,9 @@ func (ed Editor) addDataKey(op *cfs.Op) cfs.Kind {
 		return cfs.NoSpace
 	}
 	ed.putDataKey(cfs.DataKey{ID: cfs.KeyID(ed.AddCounter(schema.CurrentDataKey, 1)), Secret: op.Value, CreatedNS: ed.Now})
+	if ed.Level() >= cfs.LevelContainment && op.Attr.Size != ed.Counter(schema.KeyReserve) {
+		ed.SetCounter(schema.KeyReserve, op.Attr.Size)
+	}
 	ed.dropDataKeys()
 	return cfs.KindOK
 }

@@ -58,6 +58,7 @@ const (
 	InlineLimit    = "inline-limit" // set by cfs.OpSetInlineLimit
 	CurrentDataKey = "data-key"     // also the highest
 	FirstGroup     = "first-group"
+	KeyReserve     = "key-reserve"
 )
 
 // Access rules; see cfs.AccessSummary.
