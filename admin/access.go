@@ -21,6 +21,7 @@ type Token struct {
 	Uses    uint32    `json:"uses"`            // enrolments that are left
 	Label   string    `json:"label,omitempty"`
 	Grant   string    `json:"grant,omitempty"`
+	Service string    `json:"service,omitempty"`
 }
 
 // Identity describes an enrolled key.
@@ -32,6 +33,7 @@ type Identity struct {
 	Enrolled time.Time  `json:"enrolled"`
 	Revoked  bool       `json:"revoked"`
 	Grant    string     `json:"grant,omitempty"`
+	Service  string     `json:"service,omitempty"`
 }
 
 // wholeSeconds returns t in the form that results use.
@@ -47,11 +49,18 @@ type TokenOptions struct {
 	Uses  uint32 // the default is 1
 	Label string
 	Grant string // the name of the grant that confines its clients
+	// Service is the NFS service that its gateways may take.
+	Service string
 }
 
 // request returns the options as a request.
 func (o TokenOptions) request(ctx context.Context, c *Client) (*wirepb.Admin, error) {
-	req := &wirepb.Admin{Uses: o.Uses, Text: o.Label}
+	req := &wirepb.Admin{Uses: o.Uses, Text: o.Label, Service: o.Service}
+	if o.Service != "" {
+		if err := c.checkLevel(ctx, "tokens for a service", cfs.LevelContainment); err != nil {
+			return nil, err
+		}
+	}
 	if o.Uses <= 1 && o.Label == "" && o.Grant == "" {
 		return req, nil
 	}
@@ -87,7 +96,7 @@ func (c *Client) CreateTokenWith(ctx context.Context, role cfs.Role, ttl time.Du
 		return nil, err
 	}
 	return &Token{ID: t.ID, Role: role.String(), Expires: wholeSeconds(time.Now().Add(ttl)), Token: reply.Token,
-		Uses: max(opt.Uses, 1), Label: opt.Label, Grant: opt.Grant}, nil
+		Uses: max(opt.Uses, 1), Label: opt.Label, Grant: opt.Grant, Service: opt.Service}, nil
 }
 
 // Tokens returns the unused tokens, without their secrets.
@@ -103,7 +112,7 @@ func (c *Client) Tokens(ctx context.Context) ([]Token, error) {
 	tokens := []Token{}
 	for _, t := range a.Tokens {
 		tokens = append(tokens, Token{ID: t.ID, Role: t.Role.String(), Expires: wholeSeconds(time.Unix(0, t.ExpiresNS)),
-			Uses: t.ExtraUses + 1, Label: t.Label, Grant: grantName(t.Grant)})
+			Uses: t.ExtraUses + 1, Label: t.Label, Grant: grantName(t.Grant), Service: t.Service})
 	}
 	return tokens, nil
 }
@@ -137,7 +146,7 @@ func (c *Client) Identities(ctx context.Context) ([]Identity, error) {
 			_, isRevoked := slices.BinarySearch(revoked, k.Key)
 			identities = append(identities, Identity{
 				Key: k.Key, Role: k.Role.String(), Node: k.Node, Name: k.Name,
-				Enrolled: wholeSeconds(time.Unix(0, k.AtNS)), Revoked: isRevoked, Grant: grantName(k.Grant),
+				Enrolled: wholeSeconds(time.Unix(0, k.AtNS)), Revoked: isRevoked, Grant: grantName(k.Grant), Service: k.Service,
 			})
 			q.Name = k.Key
 		}

@@ -56,6 +56,7 @@ type effects struct {
 	removed    bool // this node is no longer a member
 	sessions   []sessionChange
 	replays    []cfs.SessionID // whose fsm.Replay may have changed
+	services   []cfs.SessionID // that have taken or lost a service
 	locks      []cfs.Ino       // inodes whose locks have changed
 	entries    []nameindex.Change
 	answers    []answer
@@ -255,6 +256,8 @@ func (f *effects) note(cmd *cfs.Command, reply *cfs.Reply) {
 		for i := range cmd.Ops {
 			if op := &cmd.Ops[i]; op.Kind == cfs.OpLock {
 				f.locks = append(f.locks, op.Ino)
+			} else if isServiceTake(*op) && i < len(reply.Results) { // A withdrawn one has no result.
+				f.services = append(f.services, cmd.Session, reply.Results[i].Session)
 			}
 		}
 		return
@@ -290,6 +293,11 @@ func (l *loop) publish(eff *effects, term uint64) error {
 		ls.noteSessions(eff.sessions)
 		if len(eff.replays) > 0 {
 			if err := ls.host.View(func(r fsm.Reader) error { return ls.replays.load(r, eff.replays...) }); err != nil {
+				return err
+			}
+		}
+		if len(eff.services) > 0 {
+			if err := ls.host.View(func(r fsm.Reader) error { return ls.sessions.loadServices(r, eff.services) }); err != nil {
 				return err
 			}
 		}

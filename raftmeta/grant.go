@@ -142,6 +142,11 @@ func (s *asked) register(ctx context.Context) (opened bool, err error) {
 			return opened, err
 		}
 	}
+	if q.Open && q.Kind == cfs.QueryGetAttr && q.Session != 0 {
+		if err := s.keep(ctx); err != nil {
+			return false, err
+		}
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.admitQueryLocked(ctx, q); err != nil {
@@ -149,6 +154,22 @@ func (s *asked) register(ctx context.Context) (opened bool, err error) {
 	}
 	s.registerLocked()
 	return opened, nil
+}
+
+// keep records that the session keeps the inode, after any removal that is under way.
+func (s *asked) keep(ctx context.Context) error {
+	l, q := s.l, s.q
+	for {
+		l.mu.Lock()
+		kept := l.t.Keep(&s.wait, q.Session, q.Ino, l.now())
+		l.mu.Unlock()
+		if kept {
+			return nil
+		}
+		if err := l.wait(ctx, q.Session, &s.wait, func() bool { return !s.wait.Waiting() }); err != nil {
+			return err
+		}
+	}
 }
 
 func (s *asked) registerLocked() {

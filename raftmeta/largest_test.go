@@ -109,6 +109,12 @@ var largestCommands = map[string]func(w *workbench) []cfs.Op{
 		w.do(cfs.Op{Kind: cfs.OpSetSettings, Settings: settings})
 		return lastOf(w, onEach(w.files(cfs.MaxRangedFiles, 0), cfs.Op{Kind: cfs.OpSetRangeHolder, Hold: true}))
 	},
+	"service": func(w *workbench) []cfs.Op {
+		w.do(cfs.Op{Kind: cfs.OpService, Flags: uint32(cfs.ServiceTake), Name: "nfs"})
+		return opsOf(fsm.MaxOps, func(i int) cfs.Op {
+			return cfs.Op{Kind: cfs.OpService, Flags: uint32(cfs.ServiceAdd), Name: "nfs", NewName: fmt.Sprint(i)}
+		})
+	},
 	"acquire":    onTree(cfs.Op{Kind: cfs.OpAcquire, Exclusive: true}),
 	"grant_inos": only(cfs.Op{Kind: cfs.OpGrantInos, Dir: cfs.RootIno, Index: fsm.MaxInoGrant}),
 

@@ -433,7 +433,7 @@ func (ch *change) fillHolds(f *found) {
 		op := &ch.cmd.Ops[i]
 		op.Holds = nil
 		for _, h := range ch.Holds {
-			if i < len(f.loses) && f.loses[i] == h.Ino {
+			if i < len(f.loses) && f.loses[i] == h.Ino.Unkept() {
 				op.Holds = append(op.Holds, h.Session)
 			}
 		}
@@ -459,6 +459,7 @@ func (ch *change) endLocked(reply *cfs.Reply, index uint64) {
 				l.t.Ranges.Return(ch.cmd.Session, op.Ino)
 			case op.Kind == cfs.OpRelease:
 				l.t.Closed(ch.cmd.Session, op.Ino)
+				l.t.Closed(ch.cmd.Session, op.Ino.Kept())
 			case op.Kind == cfs.OpUnlink || op.Kind == cfs.OpRename: // who has what goes open says so, and is told of no close
 				if gone := &reply.Results[i].Attr; gone.Nlink == 0 && !op.Hold {
 					l.t.Closed(ch.cmd.Session, gone.Ino)

@@ -55,8 +55,8 @@ func (k *sessionKeeper) lockBreaks(i cfs.Ino, wanted cfs.Lock) (ops []cfs.Op, er
 	add := func(step cfs.ReplayStep, conflicts []cfs.Lock) {
 		seen := map[lockOwner]bool{}
 		for _, l := range conflicts {
-			suspended := k.update(l.Session, func(s *liveness) bool { return s.suspended })
-			if !suspended || l.Session == wanted.Session || seen[ownerOf(&l)] {
+			breakable := k.update(l.Session, func(s *liveness) bool { return s.suspended && !k.inGraceLocked(s) })
+			if !breakable || l.Session == wanted.Session || seen[ownerOf(&l)] {
 				continue
 			}
 			seen[ownerOf(&l)] = true

@@ -67,7 +67,7 @@ type lockWait struct {
 type wantedLock cfs.Lock
 
 func (e *lockWait) wanted() wantedLock {
-	return wantedLock{Kind: e.lock.Kind, Type: e.lock.Type, Start: e.lock.Start, End: e.lock.End}
+	return wantedLock{Kind: e.lock.Kind, Type: e.lock.Type, Start: e.lock.Start, End: e.lock.End, Flock: e.lock.Flock}
 }
 
 func newLockWaits() *lockWaits {

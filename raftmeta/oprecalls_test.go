@@ -120,6 +120,7 @@ func (f *recallFixture) sample(kind cfs.OpKind) cfs.Op {
 		cfs.OpSetRangeHolder: {Ino: f.file, Hold: true},
 		cfs.OpAcquire:        {Ino: f.dir, Exclusive: true},
 		cfs.OpAcquireFile:    {Ino: f.file, Exclusive: true},
+		cfs.OpService:        {Name: "nfs", Flags: uint32(cfs.ServiceTake)},
 		cfs.OpReplicate:      {Value: repl.Encode(&repl.Control{Pairing: 1, Start: true})},
 		cfs.OpStage:          {Ino: 99, Value: repl.Encode(&repl.Stage{To: 1}), Extents: inlineExtent},
 		cfs.OpMerge: {

@@ -86,6 +86,9 @@ func checkCommand(c *cfs.Command, from *wire.Peer) error {
 		return cfs.Errorf("command", cfs.BadRequest, "%d operations exceed the limit of %d", len(c.Ops), fsm.MaxOps)
 	}
 	if c.Session == 0 {
+		if c.Deadline != (cfs.LeaderTime{}) {
+			return cfs.Errorf("command", cfs.BadRequest, "a deadline needs a session")
+		}
 		if len(c.Ops) != 1 {
 			return cfs.Errorf("command", cfs.BadRequest, "%d operations without a session", len(c.Ops))
 		}
@@ -100,6 +103,10 @@ func checkCommand(c *cfs.Command, from *wire.Peer) error {
 		}
 		if k := c.Ops[i].Kind; (k == cfs.OpAcquire || k == cfs.OpAcquireFile) && c.Ops[i].Exclusive {
 			return cfs.Errorf("command", cfs.BadRequest, "operation %d claims exclusive use of inode %d, which only the leader may set", i, c.Ops[i].Ino)
+		}
+		// The state machine changes the session's record in place, which no later failure would undo.
+		if len(c.Ops) > 1 && isServiceTake(c.Ops[i]) {
+			return cfs.Errorf("command", cfs.BadRequest, "operation %d takes a service, and must be the only one", i)
 		}
 		if len(c.Ops[i].Holds) > 0 {
 			return cfs.Errorf("command", cfs.BadRequest, "operation %d holds inodes for other sessions", i)
@@ -146,6 +153,9 @@ func (n *Node) peerCommand(ctx context.Context, c *cfs.Command, p *wire.Peer, bo
 			return &cfs.Reply{Kind: cfs.NoSession}, nil
 		}
 	}
+	if err == nil && len(c.Ops) > 0 && isServiceTake(c.Ops[0]) {
+		err = n.auth.CheckService(p, c.Ops[0].Name)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -172,9 +182,9 @@ func (n *Node) openSession(ctx context.Context, asked *cfs.Op, p *wire.Peer) (*c
 	return reply, err
 }
 
-// command proposes c, whose encoding is body, once nobody else answers from memory what
-// it changes, and waits for its reply.
-func (n *Node) command(ctx context.Context, c *cfs.Command, body []byte) (*cfs.Reply, error) {
+// execute recalls the leases that c affects, proposes it, and waits for its reply. body is its
+// encoding.
+func (n *Node) execute(ctx context.Context, c *cfs.Command, body []byte) (*cfs.Reply, error) {
 	arrived := time.Now()
 	if len(body) > maxEntryBytes {
 		return nil, cfs.Errorf("command", cfs.TooBig, "%d bytes exceed the limit of %d", len(body), maxEntryBytes)
@@ -304,7 +314,7 @@ func (n *Node) ownWith(ctx context.Context, ticket *admission.Ticket, ops ...cfs
 
 // propose gives Raft what was gathered, as few messages of bounded size.
 func (l *loop) propose() {
-	l.gathered = slices.DeleteFunc(l.gathered, l.outdated)
+	l.gathered = slices.DeleteFunc(l.gathered, func(p *proposal) bool { return l.outdated(p) || l.expired(p) })
 	for len(l.gathered) > 0 {
 		batch, bytes := 0, 0
 		for batch < len(l.gathered) && (batch == 0 || bytes+len(l.gathered[batch].data) <= maxMsgBytes) {

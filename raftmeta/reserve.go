@@ -50,6 +50,8 @@ func addsState(op cfs.Op) bool {
 	switch op.Kind {
 	case cfs.OpUnlink, cfs.OpRmdir, cfs.OpRelease, cfs.OpRemoveXattr, cfs.OpSurrender, cfs.OpAcquire, cfs.OpLock, cfs.OpGrantInos:
 		return false
+	case cfs.OpService: // A gateway must be able to fail over, and its records are bounded.
+		return false
 	case cfs.OpSetRangeHolder:
 		return op.Hold
 	case cfs.OpSetAttr:

@@ -260,7 +260,7 @@ func (n *Node) sessionBeat(ctx context.Context, ls *leaderState, m *wirepb.Heart
 	}
 	return &wirepb.HeartbeatReply{
 		Space: grant, Share: wire.RateLimitToPB(share), Epoch: epoch, LeaseMs: uint32(n.cfg.LeaseTime.Milliseconds()), Absence: absence,
-		Breaks: breaks,
+		Breaks: breaks, Now: wire.LeaderTimeToPB(n.leaderTime()),
 	}, nil
 }
 
@@ -268,6 +268,12 @@ func (n *Node) sessionBeat(ctx context.Context, ls *leaderState, m *wirepb.Heart
 func (n *Node) authorizeQuery(q *cfs.Query, p *wire.Peer) error {
 	if err := auth.CheckQuery(n.Map(), p, q.Kind); err != nil {
 		return err
+	}
+	if q.Kind == cfs.QueryService {
+		if n.leading.Load() == nil {
+			return n.notLeader("query")
+		}
+		return n.auth.CheckService(p, q.Name)
 	}
 	// In QuerySessions the field is a cursor. Servers forward the queries of their unix sockets.
 	if q.Session == 0 || q.Kind == cfs.QuerySessions || auth.KeyOf(p) == "" || p.Role == cfs.RoleStorage {

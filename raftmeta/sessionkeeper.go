@@ -63,7 +63,9 @@ func (k *sessionKeeper) load(r fsm.Reader, open []fsm.Session) error {
 		if err != nil {
 			return err
 		}
-		if k.add(s.ID, s.Name, record != nil); record != nil {
+		k.add(s.ID, s.Name, record != nil)
+		k.noteService(s)
+		if record != nil {
 			k.anySuspended.Store(true)
 			k.leases.t.Suspend(s.ID, record.Written, record.Complete)
 		}
@@ -166,8 +168,10 @@ func (k *sessionKeeper) expire(ctx context.Context) error {
 	squeezed, low := k.ledger.pressure(time.Now())
 	k.noteOverdue()
 	suspended := k.filter(func(id cfs.SessionID, s *liveness) bool {
-		if s.suspended && (s.fenced || time.Since(s.lastSeen) > k.cfg.SessionLimit) {
+		if s.suspended && (s.fenced || time.Since(s.lastSeen) > k.cfg.SessionLimit && !k.inGraceLocked(s)) {
 			reasons[id] = "timed out"
+		} else if s.suspended && s.service.isRetired() && !k.inGraceLocked(s) {
+			reasons[id] = "another gateway has taken its service"
 		} else if s.suspended && squeezed && s.absence != 0 {
 			s.unreserved = true
 		} else if s.suspended && squeezed {

@@ -40,6 +40,7 @@ type liveness struct {
 	absence uint64
 	// settledBelow is a sequence number below which no command can have an effect any more.
 	settledBelow uint64
+	service      serviceRole
 
 	unreachable []cfs.NodeID // from its last heartbeat
 	overdue     cfs.Ino      // the inode of a recall that it was holding up at overdueAt
@@ -132,13 +133,14 @@ func (t *sessionTable) silence(id cfs.SessionID) (d time.Duration) {
 	return d
 }
 
-// touch restarts a session's timer. It returns false if the session is fenced or not open.
+// touch restarts a session's timer. It returns false if the session is fenced, retired or not open.
 func (t *sessionTable) touch(id cfs.SessionID) (ok, suspended bool) {
 	ok = t.update(id, func(s *liveness) bool {
-		if suspended = s.suspended; !s.fenced {
+		refused := s.fenced || s.service.isRetired()
+		if suspended = s.suspended; !refused {
 			s.lastSeen, s.late = time.Now(), false
 		}
-		return !s.fenced
+		return !refused
 	})
 	return ok, suspended
 }

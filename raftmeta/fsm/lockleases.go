@@ -57,10 +57,18 @@ func (vw *view) leasesFor(i cfs.Ino, l *cfs.Lock) []cfs.Lock {
 
 // leasesAgainst returns the other sessions' leases that conflict with l.
 func (vw *view) leasesAgainst(i cfs.Ino, l *cfs.Lock) []cfs.Lock {
-	if l.Type == cfs.LockNone || l.Type == cfs.LockRead && vw.startsWithReadLease(i, l.Kind) {
+	leases := vw.leasesOfKindAgainst(i, l.Kind, l)
+	if l.Flock {
+		leases = append(leases, vw.leasesOfKindAgainst(i, cfs.LockFlock, l)...)
+	}
+	return leases
+}
+
+func (vw *view) leasesOfKindAgainst(i cfs.Ino, kind cfs.LockKind, l *cfs.Lock) []cfs.Lock {
+	if l.Type == cfs.LockNone || l.Type == cfs.LockRead && vw.startsWithReadLease(i, kind) {
 		return nil
 	}
-	return slices.DeleteFunc(vw.leasesFor(i, &cfs.Lock{Kind: l.Kind}), func(o cfs.Lock) bool { return o.Session == l.Session || !conflicts(&o, l) })
+	return slices.DeleteFunc(vw.leasesFor(i, &cfs.Lock{Kind: kind}), func(o cfs.Lock) bool { return o.Session == l.Session || !conflicts(&o, l) })
 }
 
 // startsWithReadLease reports whether the first lease on a file is shared, and its session open.
@@ -92,7 +100,9 @@ func (lt *lockTable) beginLease(i cfs.Ino, kind cfs.LockKind) bool {
 	}
 	others = append(others, lt.leasesAgainst(i, &cfs.Lock{Kind: kind, Type: lease.Type, Session: lt.sess, End: cfs.MaxLockEnd})...)
 	full := len(own) > cfs.MaxLeasedLocks || len(others) >= MaxInodeLocks/2 || lt.Counter(schema.Locks) >= MaxLocks/2
-	if len(own) == 0 || full || lt.since != 0 || slices.ContainsFunc(others, func(o cfs.Lock) bool { return conflicts(&o, lease) }) {
+	// A lease has one kind, so it cannot stand for a lock that conflicts with both.
+	bothKinds := slices.ContainsFunc(own, func(l cfs.Lock) bool { return l.Flock })
+	if len(own) == 0 || full || bothKinds || lt.since != 0 || slices.ContainsFunc(others, func(o cfs.Lock) bool { return conflicts(&o, lease) }) {
 		return false
 	}
 	for k := range own {

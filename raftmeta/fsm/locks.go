@@ -25,7 +25,7 @@ const (
 type lockTable struct{ *command }
 
 func (lt *lockTable) insert(i cfs.Ino, l *cfs.Lock) {
-	lt.Put(schema.LockKey(i, l), schema.EncodeLockValue(schema.LockValue{Type: l.Type, End: l.End, PID: l.PID}))
+	lt.Put(schema.LockKey(i, l), schema.EncodeLockValue(schema.LockValue{Type: l.Type, End: l.End, PID: l.PID, Flock: l.Flock}))
 	lt.Put(schema.LockedByKey(i, l), []byte{schema.RecordVersion})
 }
 
@@ -67,6 +67,9 @@ func (lt *lockTable) apply(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		}
 		leases = nil // The earlier session's lock or lease excludes those of others.
 	}
+	if len(lt.otherKindAgainst(op.Ino, &l)) > 0 {
+		return cfs.Locked
+	}
 	switch k := lt.set(op.Ino, l, live, earlier, true); {
 	case k != cfs.KindOK:
 		return k
@@ -96,6 +99,7 @@ func (lt *lockTable) set(ino cfs.Ino, l cfs.Lock, live []cfs.Lock, earlier map[c
 			}
 		case o.Type == l.Type && (schema.LocksOverlap(o, &l) || schema.LocksAdjoin(o, &l)):
 			whole.Start, whole.End = min(whole.Start, o.Start), max(whole.End, o.End)
+			whole.Flock = whole.Flock || o.Flock
 			old = append(old, *o)
 		case schema.LocksOverlap(o, &l):
 			old = append(old, *o)
@@ -129,6 +133,7 @@ func normalizeLock(l *cfs.Lock) cfs.Kind {
 	case l.Kind == cfs.LockFlock:
 		l.Start, l.End = 0, cfs.MaxLockEnd
 	}
+	l.Flock = l.Flock && l.Kind == cfs.LockPosix && l.CoversFile()
 	return cfs.KindOK
 }
 
@@ -160,9 +165,22 @@ func (vw *view) liveLocks(i cfs.Ino, kind cfs.LockKind) (live []cfs.Lock) {
 	})
 }
 
+// otherKindAgainst returns the locks of the other kind that block l; see cfs.Lock.Flock.
+func (vw *view) otherKindAgainst(i cfs.Ino, l *cfs.Lock) []cfs.Lock {
+	if l.Type == cfs.LockNone || l.Kind == cfs.LockPosix && !l.Flock || !vw.features().contained {
+		return nil
+	}
+	kind := cfs.LockFlock
+	if l.Kind == cfs.LockFlock {
+		kind = cfs.LockPosix
+	}
+	return slices.DeleteFunc(vw.liveLocks(i, kind), func(o cfs.Lock) bool { return !l.Flock && !o.Flock || !conflicts(&o, l) })
+}
+
 // conflictingLocks returns the locks that block l, by start.
 func (qr *querier) conflictingLocks(i cfs.Ino, l *cfs.Lock) []cfs.Lock {
 	live := slices.DeleteFunc(qr.liveLocks(i, l.Kind), func(o cfs.Lock) bool { return schema.SameOwner(&o, l) || !conflicts(&o, l) })
+	live = append(live, qr.otherKindAgainst(i, l)...)
 	slices.SortStableFunc(live, func(a, b cfs.Lock) int { return cmp.Compare(a.Start, b.Start) })
 	return live
 }

@@ -93,6 +93,7 @@ func (m *Machine) Apply(kv KV, index uint64, stampNS int64, cmd *cfs.Command) (*
 			base()
 			return t.finish(kv, done)
 		}
+		t.session = sess
 		if m.SkipLateChecks {
 			t.since = 0
 		}
@@ -153,7 +154,7 @@ func (t *tx) admit(cmd *cfs.Command) (*schema.Session, *cfs.Reply) {
 	switch {
 	case t.Err() != nil:
 		return nil, nil
-	case !ok:
+	case !ok || sess.Retired:
 		return nil, refuse(cfs.NoSession)
 	case cmd.Seq < sess.LowWater || cmd.Seq == 0:
 		return nil, refuse(cfs.Replayed)
@@ -207,8 +208,12 @@ func (t *tx) run(cmd *cfs.Command, reply *cfs.Reply) (cfs.Kind, uint16) {
 			t.Now = cmd.Ops[i].AtNS
 		}
 		op, k := &cmd.Ops[i], cfs.KindOK
-		if t.scope != nil || t.since != 0 {
+		isAlias := op.Ino == cfs.CreatedIno && t.created != 0 && t.features().contained
+		if t.scope != nil || t.since != 0 || isAlias {
 			op = new(*op)
+		}
+		if isAlias {
+			op.Ino = t.created
 		}
 		if t.scope != nil {
 			k = t.scope.ConfineOp(op, t.sess)
@@ -218,6 +223,9 @@ func (t *tx) run(cmd *cfs.Command, reply *cfs.Reply) (cfs.Kind, uint16) {
 		}
 		if k == cfs.KindOK {
 			k = t.op(op, &reply.Results[i])
+		}
+		if k == cfs.KindOK && op.Kind == cfs.OpCreate {
+			t.created = reply.Results[i].Attr.Ino
 		}
 		if k == cfs.KindOK {
 			t.stripes.claimFor(op, &reply.Results[i])
@@ -281,6 +289,9 @@ var handlers = [256]func(t *tx, op *cfs.Op, res *cfs.Result) cfs.Kind{
 	cfs.OpReplay:         (*tx).replayStep,
 	cfs.OpAcquireFile:    (*tx).acquireFile,
 	cfs.OpMergePolicy:    func(t *tx, op *cfs.Op, _ *cfs.Result) cfs.Kind { return policyWriter{t}.update(op) },
+	cfs.OpService: func(t *tx, op *cfs.Op, res *cfs.Result) cfs.Kind {
+		return serviceTable{&t.command, t.session}.apply(op, res)
+	},
 }
 
 func (t *tx) op(op *cfs.Op, res *cfs.Result) cfs.Kind {
@@ -333,6 +344,13 @@ type Session struct {
 	Name  string
 	Key   string // see cfs.SessionInfo
 	Grant cfs.GrantID
+	// Service is the one that it has taken. It is Retired if another session has taken that since.
+	Service string
+	Retired bool
+}
+
+func describeSession(id cfs.SessionID, s *schema.Session) Session {
+	return Session{ID: id, Name: s.Name, Key: s.Key, Grant: s.Grant, Service: s.Service, Retired: s.Retired}
 }
 
 // Sessions lists the open sessions by id.
@@ -345,7 +363,7 @@ func Sessions(r Reader) ([]Session, error) {
 			t.Corrupt(k)
 			return false
 		}
-		out = append(out, Session{cfs.SessionID(binary.BigEndian.Uint64(k[1:])), s.Name, s.Key, s.Grant})
+		out = append(out, describeSession(cfs.SessionID(binary.BigEndian.Uint64(k[1:])), s))
 		return true
 	})
 	return out, t.Err()

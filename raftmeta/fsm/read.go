@@ -58,6 +58,8 @@ func Read(r Reader, q *cfs.Query) (*cfs.Answer, error) {
 		t.sessions(q, a)
 	case cfs.QueryLock:
 		a.Kind = t.queryLock(q, a)
+	case cfs.QueryService:
+		a.Kind = t.serviceRecords(q, a)
 	case cfs.QueryTokens:
 		t.config().ListTokens(a)
 	case cfs.QueryEnrolled:

@@ -23,7 +23,7 @@ func (lt *lockTable) earlierHolders(live []cfs.Lock, l *cfs.Lock) map[cfs.Sessio
 		if o.Owner != l.Owner || o.Session > l.Session || o.Type < l.Type || !schema.LocksOverlap(&o, l) {
 			continue
 		}
-		if s, ok := txn.Load(&lt.View, schema.SessionKey(o.Session), schema.DecodeSession); ok && s.Name == mine.Name && s.Key == mine.Key {
+		if s, ok := txn.Load(&lt.View, schema.SessionKey(o.Session), schema.DecodeSession); ok && isSameClient(s, mine) {
 			earlier[o.Session] = o.Session != l.Session
 			parts = append(parts, o)
 		}
@@ -40,4 +40,12 @@ func (lt *lockTable) earlierHolders(live []cfs.Lock, l *cfs.Lock) map[cfs.Sessio
 		next = max(next, p.End+1)
 	}
 	return nil
+}
+
+// isSameClient reports whether two sessions belong to one client, or to one service.
+func isSameClient(a, b *schema.Session) bool {
+	if a.Service != "" {
+		return a.Service == b.Service
+	}
+	return a.Name == b.Name && a.Key == b.Key
 }

@@ -41,11 +41,17 @@ func (qr *querier) sessions(q *cfs.Query, a *cfs.Answer) {
 	}
 }
 
-// SessionName returns the name of a session, or "" if it is not open.
-func SessionName(r Reader, id cfs.SessionID) (string, error) {
+// ReadSession returns a session, or the zero Session if it is not open.
+func ReadSession(r Reader, id cfs.SessionID) (Session, error) {
 	t := inspect(r)
 	if s, ok := txn.Load(&t.View, schema.SessionKey(id), schema.DecodeSession); ok {
-		return s.Name, nil
+		return describeSession(id, s), nil
 	}
-	return "", t.Err()
+	return Session{}, t.Err()
+}
+
+// SessionName returns the name of a session, or "" if it is not open.
+func SessionName(r Reader, id cfs.SessionID) (string, error) {
+	s, err := ReadSession(r, id)
+	return s.Name, err
 }

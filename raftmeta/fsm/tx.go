@@ -50,7 +50,10 @@ type tx struct {
 	absences absenceTable
 	scope    *Scope // nil unless the session is confined
 
-	replaced int // extent rows that count against MaxReplaced
+	session *schema.Session // of the command, or nil
+
+	replaced int     // extent rows that count against MaxReplaced
+	created  cfs.Ino // by the latest OpCreate
 }
 
 func newTx(r Reader, index uint64) *tx { return new(tx).begin(r, index) }

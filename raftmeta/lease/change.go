@@ -61,6 +61,9 @@ func (t *Table) Add(c *Change, keys []Key, now time.Duration) (again bool) {
 	follows := len(c.follows)
 	for _, k := range keys {
 		t.add(c, k, now)
+		if k.Kind == Open {
+			t.addKeepers(c, k.Ino, now)
+		}
 	}
 	t.audit()
 	return len(c.follows) > follows

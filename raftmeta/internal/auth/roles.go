@@ -21,6 +21,8 @@ func mayQuery(role cfs.Role, kind cfs.QueryKind) bool {
 		cfs.QueryListXattr, cfs.QueryExtents, cfs.QueryLock, cfs.QueryLookupFold, cfs.QuerySnapshots, cfs.QueryInodes, cfs.QueryLeaseRange, cfs.QueryRetain,
 		cfs.QueryOwnerQuotas:
 		return role.IsClient()
+	case cfs.QueryService:
+		return role == cfs.RoleGateway
 	case cfs.QueryUsage, cfs.QueryConsumers:
 		return role == cfs.RoleMonitor
 	}
@@ -37,6 +39,8 @@ func mayPropose(role cfs.Role, kind cfs.OpKind) bool {
 			return role == cfs.RoleStorage
 		case cfs.OpSwap, cfs.OpRelocate: // The restriper's, which change neither mtime nor the journal.
 			return trusted
+		case cfs.OpService:
+			return trusted || role == cfs.RoleGateway
 		}
 		return trusted || role.IsClient()
 	case cfs.ByConsumer:

@@ -30,6 +30,10 @@ func (s *Service) CreateToken(ctx context.Context, m *wirepb.Admin) (*wirepb.Adm
 		return nil, cfs.Errorf("", cfs.Invalid, "invalid role %d: want storage, client, gateway, admin or monitor", m.Role)
 	case m.Grant != nil && role != cfs.RoleClient:
 		return nil, cfs.Errorf("", cfs.Invalid, "a grant confines only the role client, not %s", role)
+	case m.Service != "" && role != cfs.RoleGateway:
+		return nil, cfs.Errorf("", cfs.Invalid, "a service needs the role gateway, not %s", role)
+	case m.Service != "" && cfs.CheckServiceName(m.Service) != nil:
+		return nil, cfs.CheckServiceName(m.Service)
 	case m.Uses > 1 && (role == cfs.RoleStorage || role == cfs.RoleAdmin):
 		return nil, cfs.Errorf("", cfs.Invalid, "a token with the role %s can be used only once", role)
 	case len(m.Text) > cfs.MaxName || pki.Printable(m.Text) != m.Text:
@@ -54,7 +58,7 @@ func (s *Service) CreateToken(ctx context.Context, m *wirepb.Admin) (*wirepb.Adm
 	if err != nil {
 		return nil, err
 	}
-	stored.ExtraUses, stored.Label = max(m.Uses, 1)-1, m.Text
+	stored.ExtraUses, stored.Label, stored.Service = max(m.Uses, 1)-1, m.Text, m.Service
 	if err := control.CommitAs(ctx, s.log, op, cfs.Op{Kind: cfs.OpAddToken, Token: stored}); err != nil {
 		return nil, err
 	}

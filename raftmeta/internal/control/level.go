@@ -14,6 +14,9 @@ func CheckLevel(c *cfs.Command, level cfs.Level) error {
 	if c.Absence != 0 && level < cfs.LevelReplay {
 		return cfs.Errorf("command", cfs.Unsupported, "an absence needs feature level %d, but the cluster is at level %d", cfs.LevelReplay, level)
 	}
+	if c.Deadline != (cfs.LeaderTime{}) && level < cfs.LevelContainment {
+		return cfs.Errorf("command", cfs.Unsupported, "a deadline needs feature level %d, but the cluster is at level %d", cfs.LevelContainment, level)
+	}
 	for i := range c.Ops {
 		op := &c.Ops[i]
 		if op.Kind == cfs.OpSetLevel {
@@ -56,7 +59,7 @@ func CheckLevel(c *cfs.Command, level cfs.Level) error {
 		if op.Kind == cfs.OpSetVolume && op.Flags != 0 || op.Attr.Scratch || op.Attr.LeftOut || op.Enrolled.Token != "" {
 			need = max(need, cfs.LevelPolicies)
 		}
-		if op.Claimant != cfs.AnyUser || op.Job.Reserve != (cfs.Reserve{}) {
+		if usesContainment(op) {
 			need = max(need, cfs.LevelContainment)
 		}
 		if need > level {
@@ -78,6 +81,12 @@ func usesTenants(op *cfs.Op) bool {
 	ticketed := func(x cfs.Extent) bool { return x.Ticket != cfs.Ticket{} }
 	return op.Token.ExtraUses != 0 || op.Token.Label != "" || op.Token.Grant != 0 || op.Enrolled.Grant != 0 ||
 		slices.ContainsFunc(op.Extents, ticketed) || slices.ContainsFunc(op.Expect, ticketed)
+}
+
+// usesContainment reports whether an operation has a field of cfs.LevelContainment.
+func usesContainment(op *cfs.Op) bool {
+	return op.Claimant != cfs.AnyUser || op.Job.Reserve != cfs.Reserve{} || op.Lock.Flock || op.Ino == cfs.CreatedIno ||
+		op.Token.Service != "" || op.Enrolled.Service != ""
 }
 
 // StillForming is the error for a request that depends on the level before a new cluster has chosen

@@ -33,6 +33,8 @@ func (f *adminFlags) tokenCommand() *cobra.Command {
 			return cli.Usage("--grant", "the name is empty")
 		case opt.Grant == "" && roleName == "":
 			return cli.Usage("--role", "required, unless --grant is given")
+		case opt.Service == "" && create.Flags().Changed("service"):
+			return cli.Usage("--service", "the name is empty")
 		case opt.Uses == 0:
 			return cli.Usage("--uses", "want at least 1")
 		}
@@ -54,13 +56,14 @@ func (f *adminFlags) tokenCommand() *cobra.Command {
 	create.Flags().StringVar(&opt.Grant, "grant", "", "confine the machines to this grant; implies --role client")
 	create.Flags().Uint32Var(&opt.Uses, "uses", 1, "number of machines that can enrol")
 	create.Flags().StringVar(&opt.Label, "label", "", `a note for "token list"`)
+	create.Flags().StringVar(&opt.Service, "service", "", `let the gateways take this NFS service, with "cfs nfs --service"; needs --role gateway`)
 	list := f.command("list", "list the tokens that have uses left", 0, func(r *adminRun) error {
 		tokens, err := r.Tokens(r.ctx)
 		if err != nil {
 			return err
 		}
 		return cli.PrintTable(r.Output, "tokens", tokens, []string{"TOKEN", "ROLE", "EXPIRES", "USES LEFT", "GRANT", "LABEL"}, func(t admin.Token) []any {
-			return []any{t.ID, t.Role, t.Expires.Format(time.RFC3339), t.Uses, cmp.Or(t.Grant, "-"), cmp.Or(t.Label, "-")}
+			return []any{t.ID, roleText(t.Role, t.Service), t.Expires.Format(time.RFC3339), t.Uses, cmp.Or(t.Grant, "-"), cmp.Or(t.Label, "-")}
 		})
 	})
 	remove := f.command("remove ID", "delete a token; enrolled machines keep their access", 1, func(r *adminRun) error {
@@ -69,6 +72,14 @@ func (f *adminFlags) tokenCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "token", Short: "manage the tokens that machines exchange for certificates"}
 	cmd.AddCommand(create, list, remove)
 	return cmd
+}
+
+// roleText adds a gateway's service to its role.
+func roleText(role, service string) string {
+	if service == "" {
+		return role
+	}
+	return role + ":" + service
 }
 
 // identityCommand returns "cfs admin identity".
@@ -87,7 +98,7 @@ func (f *adminFlags) identityCommand() *cobra.Command {
 			if id.Revoked {
 				revoked = "revoked"
 			}
-			return []any{id.Key, id.Role, node, id.Name, id.Enrolled.Format(time.RFC3339), revoked, cmp.Or(id.Grant, "-")}
+			return []any{id.Key, roleText(id.Role, id.Service), node, id.Name, id.Enrolled.Format(time.RFC3339), revoked, cmp.Or(id.Grant, "-")}
 		})
 	}))
 	return cmd

@@ -95,7 +95,7 @@ func (ed Editor) useToken(k *cfs.Token, holder cfs.Enrolled) cfs.Kind {
 			return cfs.Invalid
 		}
 		if ed.Level() >= cfs.LevelPolicies {
-			holder.Token = k.ID
+			holder.Token, holder.Service = k.ID, old.Service
 		}
 		if kind := ed.replaceKeys(&holder); kind != cfs.KindOK {
 			return kind
@@ -133,12 +133,13 @@ func (ed Editor) replaceKeys(holder *cfs.Enrolled) cfs.Kind {
 }
 
 // enrol records a key, and adds its node to the map. At the limit it evicts the oldest key,
-// preferring those of clients, because replaceKeys needs those of servers.
+// preferring those that isNeeded rejects.
 func (ed Editor) enrol(holder *cfs.Enrolled) {
 	n := 0
 	var oldest *cfs.Enrolled
 	ed.enrolled("", func(k *cfs.Enrolled) bool {
-		if n++; oldest == nil || k.Node == 0 && oldest.Node != 0 || k.Node == 0 == (oldest.Node == 0) && k.AtNS < oldest.AtNS {
+		n++
+		if oldest == nil || !isNeeded(k) && isNeeded(oldest) || isNeeded(k) == isNeeded(oldest) && k.AtNS < oldest.AtNS {
 			oldest = k
 		}
 		return true
@@ -155,6 +156,10 @@ func (ed Editor) enrol(holder *cfs.Enrolled) {
 		ed.ChangeMap()
 	}
 }
+
+// isNeeded reports whether the cluster reads an enrolment again: replaceKeys needs those of
+// servers, and a gateway's says which service it may take.
+func isNeeded(k *cfs.Enrolled) bool { return k.Node != 0 || k.Service != "" }
 
 // tokens calls each for the tokens by ID.
 func (r Reader) tokens(each func(key []byte, k *cfs.Token)) {

@@ -72,6 +72,7 @@ func EncodeToken(k *cfs.Token) []byte {
 		e.u32(k.ExtraUses)
 		e.u64(uint64(k.Grant))
 		e.bytes([]byte(k.Label))
+		e.optionalService(k.Service)
 	}
 	return e.b
 }
@@ -82,16 +83,22 @@ func DecodeToken(id string, b []byte) (*cfs.Token, bool) {
 	k := &cfs.Token{ID: id, Role: cfs.Role(d.u8()), ExpiresNS: int64(d.u64()), Hash: bytes.Clone(d.take(TokenHashBytes))}
 	if len(d.b) > 0 {
 		k.ExtraUses, k.Grant, k.Label = d.u32(), cfs.GrantID(d.u64()), string(d.bytes())
+		k.Service = d.optionalService()
 		d.bad = d.bad || !isFleetToken(k)
 	}
 	return k, d.ok() && ValidToken(k)
 }
 
-// isFleetToken reports whether a token has a field of cfs.LevelTenants.
-func isFleetToken(k *cfs.Token) bool { return k.ExtraUses != 0 || k.Grant != 0 || k.Label != "" }
+// isFleetToken reports whether a token has a field of cfs.LevelTenants or later.
+func isFleetToken(k *cfs.Token) bool {
+	return k.ExtraUses != 0 || k.Grant != 0 || k.Label != "" || k.Service != ""
+}
 
 // ValidToken reports whether a token is well formed.
 func ValidToken(k *cfs.Token) bool {
+	if k.Service != "" && (k.Role != cfs.RoleGateway || cfs.CheckServiceName(k.Service) != nil) {
+		return false
+	}
 	return k.ID != "" && len(k.ID) <= maxTokenID && len(k.Hash) == TokenHashBytes && k.Role >= cfs.RoleStorage && k.Role <= cfs.MaxRole
 }
 
@@ -135,6 +142,7 @@ func EncodeEnrolled(k *cfs.Enrolled) []byte {
 	} else {
 		e.u64(uint64(k.Grant))
 		e.bytes([]byte(k.Token))
+		e.optionalService(k.Service)
 	}
 	return e.b
 }
@@ -145,6 +153,7 @@ func DecodeEnrolled(key string, b []byte) (*cfs.Enrolled, bool) {
 	k := &cfs.Enrolled{Key: key, Role: cfs.Role(d.u8()), Node: cfs.NodeID(d.u16()), AtNS: int64(d.u64()), Name: string(d.bytes())}
 	if len(d.b) > 8 {
 		k.Grant, k.Token = cfs.GrantID(d.u64()), string(d.bytes())
+		k.Service = d.optionalService()
 		d.bad = d.bad || k.Token == "" || len(k.Token) > maxTokenID
 	} else {
 		k.Grant = d.optionalGrant()

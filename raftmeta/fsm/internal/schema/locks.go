@@ -68,6 +68,8 @@ type LockValue struct {
 	End  uint64
 	Type cfs.LockType
 	PID  uint32
+	// Flock is cfs.Lock.Flock. It is stored only if it is set.
+	Flock bool
 }
 
 // EncodeLockValue encodes a lock value.
@@ -76,12 +78,19 @@ func EncodeLockValue(l LockValue) []byte {
 	e.u8(uint8(l.Type))
 	e.u64(l.End)
 	e.u32(l.PID)
+	if l.Flock {
+		e.bool(true)
+	}
 	return e.b
 }
 
 func decodeLockValue(b []byte) (LockValue, bool) {
 	d := newDecoder(b)
 	l := LockValue{Type: cfs.LockType(d.u8()), End: d.u64(), PID: d.u32()}
+	if len(d.b) > 0 {
+		l.Flock = d.bool()
+		d.bad = d.bad || !l.Flock
+	}
 	return l, d.ok() && (l.Type == cfs.LockRead || l.Type == cfs.LockWrite)
 }
 
@@ -92,7 +101,7 @@ func DecodeLock(k, v []byte) (i cfs.Ino, l cfs.Lock, ok bool) {
 	}
 	val, ok := decodeLockValue(v)
 	i, l = LockOfKey(k)
-	l.Type, l.End, l.PID = val.Type, val.End, val.PID
+	l.Type, l.End, l.PID, l.Flock = val.Type, val.End, val.PID, val.Flock
 	return i, l, ok && l.Start <= l.End && l.Kind >= cfs.LockPosix && l.Kind <= LeaseKind(cfs.LockFlock)
 }
 

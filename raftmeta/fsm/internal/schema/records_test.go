@@ -42,7 +42,7 @@ func forms() []form {
 		{"extent", recoder(func(b []byte) (cfs.Extent, bool) { return DecodeExtent(fuzzEnd, b) }, func(x cfs.Extent) []byte { return EncodeExtent(&x) }),
 			[][]byte{EncodeExtent(&stripeExtent), EncodeExtent(&inlineExtent), EncodeExtent(&cfs.Extent{Off: 0, Len: fuzzEnd, Kind: cfs.ExtentUnwritten})}},
 		{"stripe", recoder(DecodeStripe, EncodeStripe), [][]byte{EncodeStripe(&Stripe{Live: 1, Refs: 2, Len: 3, Saved: 4})}},
-		{"session", recoder(DecodeSession, EncodeSession), [][]byte{EncodeSession(&Session{1, 2, 3, -4, "host:123", "", 0}), EncodeSession(&Session{})}},
+		{"session", recoder(DecodeSession, EncodeSession), [][]byte{EncodeSession(&Session{1, 2, 3, -4, "host:123", "", 0, "", false}), EncodeSession(&Session{})}},
 		{"suspension", recoder(DecodeSuspension, (*Suspension).Encode), [][]byte{Suspension{[]cfs.Ino{7}, true}.Encode()}},
 		{"numbers", recoder(DecodeInos, EncodeInos), [][]byte{EncodeInos([]InoRange{{5, 9}}), EncodeInos([]InoRange{{5, 6}, {6, 8}, {9, 10}, {11, 12}})}},
 		{"member", recoder(DecodeMember, EncodeMember), [][]byte{EncodeMember(&Member{ID: 1, Addr: "h:1", Learner: true, Replaces: 3, Replica: cfs.UUID{1}})}},
@@ -76,7 +76,23 @@ func forms() []form {
 			[][]byte{EncodeFreed(&cfs.Freed{PG: 1, Stripe: cfs.StripeID{Session: 2, Counter: 3}})}},
 		{"reply", recoder(DecodeReply, encodeReply), [][]byte{encodeReply(&cfs.Reply{Kind: cfs.NotEmpty, Failed: 3, Index: 99}),
 			encodeReply(&cfs.Reply{Index: 1, Results: []cfs.Result{{}, {Attr: attr, NewDir: attr, Session: 5}}})}},
-	}, slices.Concat(volumeForms(attr), replicationForms(), tenantForms())...)
+	}, slices.Concat(volumeForms(attr), replicationForms(), tenantForms(), gatewayForms())...)
+}
+
+// gatewayForms returns the records that cfs.LevelContainment adds or extends for gateways.
+func gatewayForms() []form {
+	key := strings.Repeat("1", cfs.KeyDigits)
+	return []form{
+		{"service", recoder(DecodeService, EncodeService), [][]byte{EncodeService(Service{Holder: 7, Records: 2})}},
+		{"session with a service", recoder(DecodeSession, EncodeSession), [][]byte{
+			EncodeSession(&Session{Service: "a"}), EncodeSession(&Session{Key: key, Grant: 3, Service: "nfs-a", Retired: true})}},
+		{"token with a service", recoder(func(b []byte) (*cfs.Token, bool) { return DecodeToken("id", b) }, EncodeToken),
+			[][]byte{EncodeToken(&cfs.Token{ID: "id", Role: cfs.RoleGateway, Hash: make([]byte, TokenHashBytes), Service: "nfs-a"})}},
+		{"enrolled with a service", recoder(func(b []byte) (*cfs.Enrolled, bool) { return DecodeEnrolled(key, b) }, EncodeEnrolled),
+			[][]byte{EncodeEnrolled(&cfs.Enrolled{Role: cfs.RoleGateway, Token: "id", Service: "nfs-a"})}},
+		{"lock against flock", recoder(decodeLockValue, EncodeLockValue),
+			[][]byte{EncodeLockValue(LockValue{End: cfs.MaxLockEnd, Type: cfs.LockWrite, Flock: true})}},
+	}
 }
 
 // volumeForms returns the records that cfs.LevelVolumes adds or extends.
@@ -132,17 +148,31 @@ func replicationForms() []form {
 
 // shortForms gives the length of each extended record without its extension.
 var shortForms = map[string]int{
-	"extended volume":    len(newEncoder(0).Volume(&Volume{})),
-	"suspension":         2,
-	"job with a reserve": len(EncodeJob(&cfs.Job{})),
-	"grant":              len(EncodeGrant(&cfs.Grant{Name: "g"})),
-	"fleet token":        len(EncodeToken(&cfs.Token{})) + TokenHashBytes,
-	"extended inode":     len(EncodeInode(&Inode{})),
-	"extended dirent":    len(EncodeDirent(Dirent{})),
-	"extended stripe":    len(EncodeStripe(&Stripe{})),
-	"extended group":     len(EncodePG(&cfs.PG{})),
-	"extended change":    len(EncodeChange(&ChangeRow{})),
-	"extended image":     len(EncodeImage(&Image{})),
+	"extended volume":      len(newEncoder(0).Volume(&Volume{})),
+	"suspension":           2,
+	"job with a reserve":   len(EncodeJob(&cfs.Job{})),
+	"grant":                len(EncodeGrant(&cfs.Grant{Name: "g"})),
+	"fleet token":          len(EncodeToken(&cfs.Token{})) + TokenHashBytes,
+	"token with a service": len(EncodeToken(&cfs.Token{})) + TokenHashBytes,
+	"lock against flock":   len(EncodeLockValue(LockValue{})),
+	"extended inode":       len(EncodeInode(&Inode{})),
+	"extended dirent":      len(EncodeDirent(Dirent{})),
+	"extended stripe":      len(EncodeStripe(&Stripe{})),
+	"extended group":       len(EncodePG(&cfs.PG{})),
+	"extended change":      len(EncodeChange(&ChangeRow{})),
+	"extended image":       len(EncodeImage(&Image{})),
+}
+
+// isShortForm reports whether a record that is cut to n bytes lacks only whole extensions.
+func isShortForm(name string, n int) bool {
+	session, enrolled := len(EncodeSession(&Session{})), len(EncodeEnrolled(&cfs.Enrolled{}))
+	switch name {
+	case "session with a service":
+		return n == session || n == session+cfs.KeyDigits || n == session+cfs.KeyDigits+8
+	case "enrolled with a service":
+		return n == enrolled || n == len(EncodeEnrolled(&cfs.Enrolled{Token: "id"}))
+	}
+	return n != 0 && n == shortForms[name]
 }
 
 // TestRecordsRoundTrip also checks that truncated, extended and newer records are rejected.
@@ -165,7 +195,7 @@ func TestRecordsRoundTrip(t *testing.T) {
 				if f.name == "device with flags" && n == len(seed)-1 || f.name == "inode with more" && n == len(seed)-1 || f.name == "inode that is cut" && n == len(seed)-13 {
 					continue // the record as it is where there are no flags
 				}
-				if _, ok := f.recode(seed[:n]); ok && (n == 0 || n != shortForms[f.name]) {
+				if _, ok := f.recode(seed[:n]); ok && !isShortForm(f.name, n) {
 					t.Errorf("%s cut to %d of %d bytes was read", f.name, n, len(seed))
 				}
 			}

@@ -2,6 +2,7 @@ package schema
 
 import (
 	"encoding/binary"
+	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -15,6 +16,8 @@ type Session struct {
 	Name     string
 	Key      string      // stored only if it is not empty
 	Grant    cfs.GrantID // of the certificate that opened it
+	Service  string      // that it has taken
+	Retired  bool        // another session has taken its service
 }
 
 // LowWaterAfter returns the low-water mark after a command, which keeps its own reply.
@@ -45,8 +48,17 @@ func (e *Encoder) Session(s *Session) []byte {
 	e.u64(uint64(s.OpenedNS))
 	e.u32(uint32(len(s.Name)))
 	e.b = append(e.b, s.Name...)
-	e.b = append(e.b, s.Key...)
-	e.optionalGrant(s.Grant)
+	if s.Service == "" {
+		e.b = append(e.b, s.Key...)
+		e.optionalGrant(s.Grant)
+		return e.b
+	}
+	var key [cfs.KeyDigits]byte
+	copy(key[:], s.Key)
+	e.b = append(e.b, key[:]...)
+	e.u64(uint64(s.Grant))
+	e.bool(s.Retired)
+	e.optionalService(s.Service)
 	return e.b
 }
 
@@ -54,7 +66,12 @@ func (e *Encoder) Session(s *Session) []byte {
 func DecodeSession(b []byte) (*Session, bool) {
 	d := newDecoder(b)
 	s := &Session{Floor: d.u64(), LowWater: d.u64(), Highest: d.u64(), OpenedNS: int64(d.u64()), Name: string(d.bytes())}
-	if len(d.b) >= cfs.KeyDigits {
+	switch {
+	case len(d.b) > cfs.KeyDigits+8: // With a service, the key and the grant are always stored.
+		s.Key, s.Grant = strings.TrimRight(string(d.take(cfs.KeyDigits)), "\x00"), cfs.GrantID(d.u64())
+		s.Retired, s.Service = d.bool(), d.optionalService()
+		d.bad = d.bad || s.Service == ""
+	case len(d.b) >= cfs.KeyDigits:
 		s.Key, s.Grant = string(d.take(cfs.KeyDigits)), d.optionalGrant()
 	}
 	return s, d.ok()

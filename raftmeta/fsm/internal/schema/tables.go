@@ -49,6 +49,7 @@ const (
 	PrefixRelocation   = 'm' // stripe: the copy of a shared stripe
 	PrefixLink         = 'n' // inode, directory, name: a further name of an inode
 	PrefixOutbox       = 'o' // end position: changes for the other site
+	PrefixService      = 'p' // kind, name: the services of gateways, and their records
 	PrefixEnded        = 'q' // session: it has rows that await deletion
 	PrefixPairing      = 'r' // kind, ID: replication's configuration and progress
 	PrefixSnapshot     = 's' // kind, ID: snapshots, their indexes and schedules
@@ -118,6 +119,7 @@ var tables = [256]table{
 	PrefixImageIndex:   {cfs.LevelVolumes, false, empty},
 	PrefixBroken:       {cfs.LevelContainment, false, keyed(DecodeBroken)},
 	PrefixCutQueue:     {cfs.LevelContainment, false, empty},
+	PrefixService:      {cfs.LevelContainment, false, validService},
 }
 
 // Known reports whether a table has the prefix.
