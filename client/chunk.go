@@ -35,6 +35,9 @@ type chunk struct {
 	tentative bool
 	appended  bool // all of its bytes were written with O_APPEND
 	awaited   bool // its writes wait for the commit; see cfs.WriteAwaited
+	// request is the gateway's write that the chunk belongs to, until that is acknowledged. inode.mu
+	// always guards it.
+	request *writeRequest
 
 	ranged   bool   // it was written under a range lease
 	reserved uint64 // bytes of the session's credit

@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/internal/ctxtime"
+	"github.com/claudefs/claudefs/internal/expiry"
 	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/wire"
 )
@@ -20,9 +21,14 @@ func (c *Client) do(ctx context.Context, cred cfs.Cred, ops ...cfs.Op) ([]cfs.Re
 		return nil, err
 	}
 	exemptCreates(ctx, ops)
-	for {
+	for deadline := expiry.Deadline(ctx); ; {
 		s := c.sessions.Current()
 		res, unsure, err := c.doIn(ctx, s, cred, ops)
+		// A new leader withdraws the commands whose deadlines are by its predecessor's clock.
+		if cfs.KindOf(err) == cfs.Expired && ctx.Err() == nil && time.Now().Before(deadline) {
+			c.sessions.AwaitClock(ctx)
+			continue
+		}
 		// Only the outermost kind counts: a command must not outlive the lost data that it followed.
 		if cfs.KindOf(err) == cfs.NoSession && !unsure && c.sessions.Current() != s {
 			continue // it was not executed, so retry it in the new session
@@ -51,6 +57,15 @@ func (c *Client) doIn(ctx context.Context, s *session.Session, cred cfs.Cred, op
 		return nil, false, err
 	}
 	return c.execute(ctx, k, s, cred, ops)
+}
+
+// afterCommand returns the context for the rest of a call whose command has taken effect. A caller that
+// needs the outcome must not get an error because it has given up meanwhile.
+func afterCommand(ctx context.Context) context.Context {
+	if wait := expiry.Settlement(ctx); wait != nil {
+		return wait
+	}
+	return ctx
 }
 
 // directGuard is the session.Guard of a command whose caller waits for it.

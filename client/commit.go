@@ -145,10 +145,17 @@ func (n *inode) queueLocked(w *commit) {
 			return
 		}
 	}
+	expiring := w.expiringLocked()
 	c.wg.Go(func() {
 		ctx, end := c.conn.BeginTrace(optrace.Commit, n.ino)
 		c.stats.commits.Add(1)
-		res, _, err := c.execute(ctx, w.newCommand(), w.Session, cfs.Cred{}, w.Ops)
+		var res []cfs.Result
+		var err error
+		if expiring != nil {
+			res, err = expiring.execute(ctx)
+		} else {
+			res, _, err = c.execute(ctx, w.newCommand(), w.Session, cfs.Cred{}, w.Ops)
+		}
 		end(err)
 		w.finish(res, err)
 	})
@@ -166,7 +173,7 @@ func (n *inode) expediteLocked() {
 // goroutine, so that the flush can still be interrupted. It unlocks n.mu meanwhile.
 func (n *inode) commitOnThreadLocked(ctx context.Context, w *commit) bool {
 	c := n.c
-	if !c.cfg.BlockThreads || w.returnsLease || c.queue.HasChanges() || !c.sessions.Idle() {
+	if !c.cfg.BlockThreads || w.returnsLease || c.queue.HasChanges() || !c.sessions.Idle() || w.expiringLocked() != nil {
 		return false
 	}
 	noWait, cancel := context.WithCancel(context.Background())
@@ -324,7 +331,8 @@ func losesLease(err error) bool {
 }
 
 // chunksDoneLocked finishes the chunks of a commit. Those that met another client's append, a stale
-// epoch or the inline limit are retried. Any other failure becomes a write-back error.
+// epoch or the inline limit are retried, and so are those that were withdrawn with an abandoned
+// write. Any other failure becomes a write-back error.
 func (n *inode) chunksDoneLocked(chunks []*chunk, err error) {
 	var live []*chunk
 	for _, k := range chunks {
@@ -339,6 +347,8 @@ func (n *inode) chunksDoneLocked(chunks []*chunk, err error) {
 	case kind == cfs.InlineFull:
 		n.c.sessions.InlineFull.Store(true)
 		n.putAgainLocked(live)
+	case kind == cfs.Expired:
+		n.dropExpiredLocked(live)
 	case kind == cfs.Conflict:
 		for _, k := range live {
 			k.move(n.attr.Size)

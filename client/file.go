@@ -152,7 +152,7 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 	if from.Mapped {
 		f.n.noteMappedWrite(byteRange{off, off + uint64(len(p))})
 	}
-	at := spot{off: off, atEnd: f.appends(), from: from}
+	at := spot{off: off, atEnd: f.appends(), from: from, expiry: expiryModeOf(ctx)}
 	at.ranged = f.leaseRange(ctx, &at, len(p))
 	n, err := f.n.write(ctx, p, &at)
 	switch {
@@ -167,9 +167,14 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 		err = f.Sync(ctx)
 	case from.Deferred && !at.tentative && !at.awaited && f.n.isRecorded():
 		err = f.commitStores(ctx)
-	case at.tentative || !at.ranged && !f.n.mayBuffer(ctx) || at.awaited || !f.n.isRecorded():
+	case at.tentative || at.expiry == expiresUntilCommitted || !at.ranged && !f.n.mayBuffer(ctx) || at.awaited || !f.n.isRecorded():
 		if err = f.n.sync(ctx); err == nil {
 			err = f.checkError(ctx, true)
+		}
+	}
+	if at.request != nil {
+		if err = f.n.endRequest(at.request, err); err != nil {
+			n = 0
 		}
 	}
 	return n, err

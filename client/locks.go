@@ -43,13 +43,21 @@ func newLockTable(c *Client, saved []locks.Saved) *locks.Table {
 //
 // If the owner's locks were lost during an outage, one call returns cfs.NoSession (EIO).
 //
+// Below cfs.LevelContainment, l.Flock has no effect.
+//
 // While no other client wants them, the locks of an open file are granted under a lease, without a
 // request. Locks in a snapshot are always granted, because they have no change to exclude.
 func (c *Client) SetLock(ctx context.Context, i cfs.Ino, l cfs.Lock, wait bool) error {
 	if c.inodes.has(i, coherence.LocalLocks) {
 		return nil
 	}
-	return c.locks.Set(ctx, i, l, wait)
+	return c.locks.Set(ctx, i, c.supportedLock(l), wait)
+}
+
+// supportedLock clears what the cluster's feature level lacks.
+func (c *Client) supportedLock(l cfs.Lock) cfs.Lock {
+	l.Flock = l.Flock && c.maps.Current().Level >= cfs.LevelContainment
+	return l
 }
 
 // HoldsLock reports, without a request, whether an owner has a lock on an inode.
@@ -69,13 +77,13 @@ func (c *Client) GetLock(ctx context.Context, i cfs.Ino, l cfs.Lock) (cfs.Lock, 
 	if c.inodes.has(i, coherence.LocalLocks) {
 		return cfs.Lock{}, nil
 	}
-	return c.locks.Get(ctx, i, l)
+	return c.locks.Get(ctx, i, c.supportedLock(l))
 }
 
 // ReclaimLock takes over a lock from an earlier process of this client, whose session has not
-// expired yet. That session must have the same key and name, and l.Owner must hold all of the range
-// in it. Otherwise ReclaimLock returns cfs.NoLease, because another client may have had the lock in
-// between. Below cfs.LevelGateways it always does.
+// expired yet. That session must have the same key and name, or the same [Service], and l.Owner must
+// hold all of the range in it. Otherwise ReclaimLock returns cfs.NoLease, because another client may
+// have had the lock in between. Below cfs.LevelGateways it always does.
 //
 // If ctx ends, the lock may still be taken over. ReleaseOwner removes it.
 func (c *Client) ReclaimLock(ctx context.Context, i cfs.Ino, l cfs.Lock) error {
@@ -89,5 +97,5 @@ func (c *Client) ReclaimLock(ctx context.Context, i cfs.Ino, l cfs.Lock) error {
 	if c.inodes.has(i, coherence.LocalLocks) {
 		return nil
 	}
-	return c.locks.Reclaim(ctx, i, l)
+	return c.locks.Reclaim(ctx, i, c.supportedLock(l))
 }

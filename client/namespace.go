@@ -184,7 +184,7 @@ func (c *Client) change(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Attr
 	if err != nil {
 		return cfs.Attr{}, err
 	}
-	return c.overlay(ctx, res[0].Attr, before)
+	return c.overlay(afterCommand(ctx), res[0].Attr, before)
 }
 
 // Create creates an inode of mode's type: a file, directory, device, FIFO, socket, or a symbolic
@@ -278,7 +278,7 @@ func (c *Client) entryOp(ctx context.Context, cred cfs.Cred, op cfs.Op) (a cfs.A
 	if n := c.inodes.find(op.Dir); n != nil {
 		n.touch()
 	}
-	a, err = c.overlay(ctx, res.Attr, before)
+	a, err = c.overlay(afterCommand(ctx), res.Attr, before)
 	return a, op.Exclusive || res.DirWas != 0, err
 }
 

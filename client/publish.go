@@ -25,35 +25,45 @@ type Publication struct {
 	IfTarget cfs.Ino
 }
 
+// ops returns the operations that set the attributes of a file, and give it its first name.
+func (p *Publication) ops(i, dir cfs.Ino, name string) (ops []cfs.Op, _ error) {
+	const op = "publish"
+	switch {
+	case p.NoReplace && p.IfTarget != 0:
+		return nil, cfs.Errorf(op, cfs.Invalid, "NoReplace and IfTarget exclude each other")
+	case len(p.Xattrs) > maxPublishXattrs:
+		return nil, cfs.Errorf(op, cfs.TooBig, "%d extended attributes exceed the limit of %d", len(p.Xattrs), maxPublishXattrs)
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.Xattrs)) {
+		if k := cfs.CheckXattrName(name); k != cfs.KindOK {
+			return nil, cfs.Errorf(op, k, "invalid extended attribute name %q", name)
+		}
+		ops = append(ops, cfs.Op{Kind: cfs.OpSetXattr, Ino: i, Name: name, Value: p.Xattrs[name]})
+	}
+	if p.Digest != nil {
+		ops = append(ops, cfs.Op{Kind: cfs.OpSetXattr, Ino: i, Name: cfs.XattrDigest, Value: p.Digest})
+	}
+	return append(ops, cfs.Op{Kind: cfs.OpLink, Ino: i, Dir: dir, Name: name}), nil
+}
+
 // Publish commits the data of a file from Tmpfile. Then, in one command, it sets the attributes and
 // gives the file its first name, replacing a non-directory of that name. If it fails, the file
 // stays unnamed and Publish may be called again.
 func (f *File) Publish(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, p Publication) error {
-	const op = "publish"
-	switch {
-	case !f.n.orphan.Load():
-		return cfs.Errorf(op, cfs.Invalid, "the file already has a name")
-	case p.NoReplace && p.IfTarget != 0:
-		return cfs.Errorf(op, cfs.Invalid, "NoReplace and IfTarget exclude each other")
-	case len(p.Xattrs) > maxPublishXattrs:
-		return cfs.Errorf(op, cfs.TooBig, "%d extended attributes exceed the limit of %d", len(p.Xattrs), maxPublishXattrs)
+	if !f.n.orphan.Load() {
+		return cfs.Errorf("publish", cfs.Invalid, "the file already has a name")
+	}
+	ops, err := p.ops(f.n.ino, dir, name)
+	if err != nil {
+		return err
 	}
 	if err := f.Sync(ctx); err != nil {
 		return err
 	}
 	f.n.xattrs.Store(nil)
-	var ops []cfs.Op
-	for _, name := range slices.Sorted(maps.Keys(p.Xattrs)) {
-		if k := cfs.CheckXattrName(name); k != cfs.KindOK {
-			return cfs.Errorf(op, k, "invalid extended attribute name %q", name)
-		}
+	for name := range p.Xattrs {
 		defer f.c.writeBehind.changesACL(f.n.ino, name)()
-		ops = append(ops, cfs.Op{Kind: cfs.OpSetXattr, Ino: f.n.ino, Name: name, Value: p.Xattrs[name]})
 	}
-	if p.Digest != nil {
-		ops = append(ops, cfs.Op{Kind: cfs.OpSetXattr, Ino: f.n.ino, Name: cfs.XattrDigest, Value: p.Digest})
-	}
-	ops = append(ops, cfs.Op{Kind: cfs.OpLink, Ino: f.n.ino, Dir: dir, Name: name})
 	if err := f.c.linkOrReplace(ctx, cred, dir, name, &p, ops); err != nil {
 		return err
 	}
@@ -114,6 +124,14 @@ func (c *Client) UnlinkIf(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name 
 func (c *Client) PruneDir(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, target cfs.Ino) error {
 	if target == 0 {
 		return cfs.Errorf("rmdir", cfs.Invalid, "no target inode given")
+	}
+	// Most calls find a directory that is not empty, and a refused command still takes a log entry.
+	// Without an epoch, the query takes no lease that the next change would have to recall.
+	if a, err := c.Lookup(ctx, dir, name); err == nil && a.Ino == target {
+		first, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryReadDir, Dir: target, Limit: 1, Session: c.Session()})
+		if err == nil && len(first.Entries) > 0 {
+			return cfs.E("rmdir", cfs.NotEmpty, nil)
+		}
 	}
 	return c.removal(ctx, cred, cfs.Op{Kind: cfs.OpRmdir, Dir: dir, Name: name, Ino: target, Exclusive: true})
 }

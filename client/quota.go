@@ -105,6 +105,13 @@ func (q *budgets) spend(v account, used cfs.Room) {
 	q.spendLocked(q.of[v], used)
 }
 
+// spendAnywhere is spend for a change whose account is not known.
+func (q *budgets) spendAnywhere(used cfs.Room) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.spendLocked(nil, used)
+}
+
 // spendLocked charges all limited budgets, in constant time. It charges nothing if b is unlimited.
 func (q *budgets) spendLocked(b *budget, used cfs.Room) {
 	if b != nil && b.unlimited() {

@@ -14,6 +14,10 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 	var above func(Observer)
 	switch wire.RecallKind(r.Kind) {
 	case wire.RecallAttr:
+		if i.IsKept() {
+			ack.Kind = uint32(c.probeKept(i.Unkept()))
+			break
+		}
 		if c.snapshot.Load().recalled(i); r.Idle {
 			ack.Kind = uint32(c.probe(epoch, i))
 			break
@@ -32,7 +36,9 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 		c.cache.RecallNames(dir)
 		above = func(o Observer) { o.ForgetNames(dir) }
 	case wire.RecallOpen:
+		i = i.Unkept()
 		c.cache.RecallAttr(i)
+		c.holdIfKept(i)
 		if c.inodes.orphan(i) {
 			ack.Kind = uint32(wire.AckOpen)
 		} else if r.Held { // for this session, which did not answer in time: nobody else gives it up

@@ -69,9 +69,10 @@ func (c *Client) holdTarget(ctx context.Context, op *cfs.Op, dir cfs.Ino, name s
 	if op.Kind == cfs.OpRmdir {
 		return func() {} // directories are not held
 	}
-	if c.openCount() == 0 {
+	holdsNothing := func() bool { return c.openCount() == 0 && c.keeps.isEmpty() }
+	if holdsNothing() {
 		over := c.removals.begin(0)
-		if c.openCount() == 0 {
+		if holdsNothing() {
 			return c.noteVictim(dir, name, over)
 		}
 		over()
@@ -92,7 +93,9 @@ func (c *Client) holdTarget(ctx context.Context, op *cfs.Op, dir cfs.Ino, name s
 	}
 	over := c.removals.begin(op.Ino)
 	n := c.inodes.find(op.Ino)
-	if n == nil || !c.retain(n) {
+	if c.keeps.has(op.Ino) {
+		n = c.open(op.Ino) // If the file becomes an orphan, this reference passes to the keep.
+	} else if n == nil || !c.retain(n) {
 		return over
 	}
 	over()

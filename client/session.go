@@ -57,7 +57,7 @@ func (c *Client) report(req *wirepb.Heartbeat, withOpens bool) {
 	req.Loss, req.MappedFiles = c.salvage.report.next(withOpens), c.mappedWrites.report(time.Now())
 	if req.Unreachable = c.stripes.Unreachable(); withOpens {
 		opens, written := c.inodes.opens()
-		req.Opens, req.Written = opens, uint32(written)
+		req.Opens, req.Written = c.keeps.appendAliases(opens), uint32(written)
 	}
 }
 

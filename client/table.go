@@ -173,6 +173,10 @@ func (c *Client) openCount() int { return int(c.inodes.open.Load()) }
 // the cluster that it can go. What is not committed then stays until it is.
 func (c *Client) release(n *inode) {
 	m, unlock := c.inodes.lock(n.ino)
+	if n.refs.Load() == 1 && n.orphan.Load() && c.keeps.adopt(n) {
+		unlock()
+		return
+	}
 	if n.refs.Load() == 1 && n.orphan.Load() && n.discard() && c.ctx.Err() == nil {
 		unlock()
 		// It may have a name yet: the cluster is told that it can go when it has all.

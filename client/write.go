@@ -80,6 +80,8 @@ type spot struct {
 	tentative bool // see chunk.tentative
 	awaited   bool // see chunk.awaited
 	from      Origin
+	expiry    expiryMode
+	request   *writeRequest // nil unless the write can still expire
 }
 
 // aimLocked sets the offset of an append. It does so again if the lease has ended while the append
@@ -140,6 +142,7 @@ func (n *inode) fillLocked(p []byte, at *spot, l *stripeio.Layout, spare *suppli
 	at.ranged = at.ranged && n.isLeasedLocked(at, len(p)) && d.endsRanged()
 	n.aimLocked(at)
 	at.awaited = at.awaited || at.tentative || n.c.replay.isNew(at.from) || !at.ranged && !at.from.Deferred && n.isSharedLocked()
+	n.attachRequestLocked(at)
 	off := at.off
 	var k *chunk
 	if at.moves {
@@ -153,7 +156,7 @@ func (n *inode) fillLocked(p []byte, at *spot, l *stripeio.Layout, spare *suppli
 		n.writeBackLocked(anyChunk, false)
 	}
 	// Data of an earlier session is lost with it, so its chunks take no more.
-	fresh := k == nil || k.sess != sess || k.ranged != at.ranged || k.tentative != at.tentative || k.awaited != at.awaited
+	fresh := k == nil || k.sess != sess || k.ranged != at.ranged || k.tentative != at.tentative || k.awaited != at.awaited || k.request != at.request
 	start, reserved := off, uint64(0)
 	if !fresh {
 		start, reserved = k.off, k.reserved
@@ -172,7 +175,7 @@ func (n *inode) fillLocked(p []byte, at *spot, l *stripeio.Layout, spare *suppli
 		return 0, shortage{space: more}, nil
 	}
 	if fresh {
-		k = &chunk{off: off, atEnd: at.moves, tentative: at.tentative, ranged: at.ranged, awaited: at.awaited, appended: true, sess: sess}
+		k = &chunk{off: off, atEnd: at.moves, tentative: at.tentative, ranged: at.ranged, awaited: at.awaited, request: at.request, appended: true, sess: sess}
 		n.appendChunkLocked(k)
 	} else if grows {
 		copy(spare.slab.b, k.data())

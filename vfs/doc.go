@@ -35,7 +35,8 @@
 // An inode in a snapshot has its own number, and a change to it is cfs.ReadOnly. It is cfs.Stale
 // after the snapshot's deletion.
 //
-// A file that has lost its last name is cfs.Stale, except through a [File] that was already open.
+// A file that has lost its last name is cfs.Stale, except through a [File] that was already open,
+// and while [client.Client.Keep] is in effect.
 //
 // # Errors
 //

@@ -98,11 +98,11 @@ func (fs *FS) checkWritable(op string, ino cfs.Ino) error {
 	return nil
 }
 
-// attr returns the attributes of an inode. One without names is cfs.Stale, even if a handle still
-// keeps it alive. Like all unexported methods, it works with stored IDs.
+// attr returns the attributes of an inode. One without names is cfs.Stale, even if a handle is
+// open, unless the client keeps it. Like all unexported methods, it works with stored IDs.
 func (fs *FS) attr(ctx context.Context, ino cfs.Ino) (cfs.Attr, error) {
 	a, err := fs.c.GetAttr(ctx, ino)
-	if err == nil && a.Nlink == 0 {
+	if err == nil && a.Nlink == 0 && !fs.c.Keeps(ino) {
 		return cfs.Attr{}, fail("get attributes", cfs.Stale)
 	}
 	return a, err

@@ -83,13 +83,8 @@ type Permissions struct {
 // have them already.
 func (f *File) PublishAs(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, opts PublishOptions, p *Permissions) (err error) {
 	const op = "publish"
-	if err := cmp.Or(f.checkMode(op, perm.Write), checkName(op, name)); err != nil {
+	if err := cmp.Or(f.checkMode(op, perm.Write), checkPublication(name, opts)); err != nil {
 		return err
-	}
-	for xattr := range opts.Xattrs {
-		if !strings.HasPrefix(xattr, "user.") {
-			return cfs.Errorf(op, cfs.Unsupported, "extended attribute %q is not in the user namespace", xattr)
-		}
 	}
 	cred = f.fs.begin(cred)
 	cred.Enforce = true // Only the state machine knows which inode is replaced.
@@ -102,6 +97,59 @@ func (f *File) PublishAs(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name s
 	return f.file.Publish(ctx, cred, dir, name, opts)
 }
 
+func checkPublication(name string, opts PublishOptions) error {
+	const op = "publish"
+	if err := checkName(op, name); err != nil {
+		return err
+	}
+	for xattr := range opts.Xattrs {
+		if !strings.HasPrefix(xattr, "user.") {
+			return cfs.Errorf(op, cfs.Unsupported, "extended attribute %q is not in the user namespace", xattr)
+		}
+	}
+	return nil
+}
+
+// PublishData has the effect of CreateTemp in dir, WriteAt and [File.PublishAs], but takes one
+// command. It returns cfs.Unsupported, and changes nothing, if the file needs those separate calls.
+// That is so in the cases of [client.Client.PublishData], and if cred could not set p itself.
+func (fs *FS) PublishData(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, mode uint32, data []byte, opts PublishOptions, p *Permissions) error {
+	const op = "publish"
+	cred = fs.begin(cred)
+	d, err := fs.openDir(ctx, op, cred, dir, perm.Write|perm.Exec)
+	if err = cmp.Or(checkPublication(name, opts), fs.checkWritable(op, dir), err); err != nil {
+		return err
+	}
+	file := client.NewFile{Mode: perm.CreateMode(cred, &d.Attr, cfs.ModeRegular|mode&cfs.ModePerm), Data: data}
+	if p != nil {
+		if !p.settableBy(cred) {
+			return fail(op, cfs.Unsupported)
+		}
+		file.Chown, opts.Xattrs = &cfs.Attr{UID: p.UID, GID: p.GID}, p.withACL(opts.Xattrs)
+	}
+	cred.Enforce = true // Only the state machine knows which inode is replaced.
+	switch err = fs.c.PublishData(ctx, cred, dir, name, file, opts); cfs.KindOf(err) {
+	case cfs.KindOK:
+		fs.users.Wrote(cred.UID, len(data))
+	case cfs.Permission, cfs.Access: // The group may be another, or the mode may forbid writes.
+		return cfs.E(op, cfs.Unsupported, err)
+	}
+	return err
+}
+
+// settableBy reports whether cred may set the ACL and extended attributes of a file with these
+// permissions.
+func (p *Permissions) settableBy(cred cfs.Cred) bool {
+	return cred.UID == 0 || cred.UID == p.UID && p.ACL.Mode()&0o200 != 0
+}
+
+// withACL returns a copy of xattrs that also has the ACL.
+func (p *Permissions) withACL(xattrs map[string][]byte) map[string][]byte {
+	all := map[string][]byte{cfs.XattrACLAccess: p.ACL.Encode()}
+	maps.Copy(all, xattrs)
+	return all
+}
+
 // setPermissions makes the changes of PublishAs that cred may not make, and returns the options for
 // the others.
 func (f *File) setPermissions(ctx context.Context, cred cfs.Cred, opts PublishOptions, p *Permissions) (PublishOptions, error) {
@@ -110,9 +158,8 @@ func (f *File) setPermissions(ctx context.Context, cred cfs.Cred, opts PublishOp
 	if err == nil && (a.UID != p.UID || a.GID != p.GID) {
 		_, err = c.SetAttr(ctx, root, f.ino, cfs.SetUID|cfs.SetGID, cfs.Attr{UID: p.UID, GID: p.GID})
 	}
-	xattrs := map[string][]byte{cfs.XattrACLAccess: p.ACL.Encode()}
-	maps.Copy(xattrs, opts.Xattrs)
-	if err != nil || cred.UID == 0 || cred.UID == p.UID && p.ACL.Mode()&0o200 != 0 {
+	xattrs := p.withACL(opts.Xattrs)
+	if err != nil || p.settableBy(cred) {
 		opts.Xattrs = xattrs
 		return opts, err
 	}

@@ -66,8 +66,9 @@ func (t *Table) begin(s *session.Session, o *lockOwner, op *cfs.Op) (keep, decid
 	f, l := o.file, &op.Lock
 	for {
 		grantable := t.cfg.Grantable(o.ino)
-		// The cluster refuses an invalid lock, and knows the earlier session of a reclaim.
-		if op.Exclusive || l.Start > l.End || l.Kind != cfs.LockPosix && l.Kind != cfs.LockFlock {
+		// The cluster refuses an invalid lock, knows the earlier session of a reclaim, and has the locks
+		// of the other kind.
+		if op.Exclusive || l.Flock || l.Start > l.End || l.Kind != cfs.LockPosix && l.Kind != cfs.LockFlock {
 			grantable = cfs.LockNone
 		}
 		t.mu.Lock()
@@ -107,7 +108,7 @@ func (t *Table) begin(s *session.Session, o *lockOwner, op *cfs.Op) (keep, decid
 // findLocal returns the session's first lock under a lease that blocks l, and whether no other
 // session can have one.
 func (t *Table) findLocal(s cfs.SessionID, i cfs.Ino, l *cfs.Lock) (found cfs.Lock, certain bool) {
-	valid := t.cfg.Grantable(i) != cfs.LockNone && l.Start <= l.End
+	valid := t.cfg.Grantable(i) != cfs.LockNone && !l.Flock && l.Start <= l.End
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	f := t.leases.files[fileKey{i, l.Kind}]

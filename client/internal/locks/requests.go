@@ -167,7 +167,7 @@ func (t *Table) undo(o *lockOwner, l cfs.Lock, before lockedRanges) {
 			continue
 		}
 		was := l
-		was.Start, was.End, was.Type = r.Start, r.End, r.Type
+		was.Start, was.End, was.Type = r.Start, r.End, r.Type // The cluster ignores Flock for a part.
 		if err := t.apply(o, was); err != nil && cfs.KindOf(err) != cfs.Locked {
 			t.cfg.Logger.Warn("failed to undo a canceled lock request; the lock is released when its owner closes the file", "ino", uint64(o.ino), "err", err)
 		}

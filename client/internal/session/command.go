@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync/atomic"
@@ -9,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/internal/ctxtime"
+	"github.com/claudefs/claudefs/internal/expiry"
 	"github.com/claudefs/claudefs/internal/invariants"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -30,6 +32,8 @@ type Command struct {
 	Guard Guard
 	call  *wire.LeaderCall // set by Start
 	reply wirepb.Reply
+	// withdrawn is set once its cfs.Command.Withdrawal is sent in its place.
+	withdrawn bool
 }
 
 // Guard keeps a fenced command from being sent.
@@ -120,7 +124,7 @@ func (m *Manager) Begin(ctx context.Context, k *Command, s *Session, cred cfs.Cr
 	}
 	// A fence precedes the admission. If it comes after this check, the command does not name the
 	// absence, so it is refused and checked again.
-	if err := k.check(); err != nil {
+	if err := cmp.Or(k.check(), m.setDeadline(ctx, k)); err != nil {
 		s.seqs.settle(seq)
 		<-m.commands
 		return err
@@ -130,14 +134,16 @@ func (m *Manager) Begin(ctx context.Context, k *Command, s *Session, cred cfs.Cr
 	return nil
 }
 
-// Finish sends a command until it is answered or ctx ends. unsure is that of Call.
+// Finish sends a command until it is answered or ctx ends. unsure is that of Call. If ctx has an
+// expiry.Settlement, the command is withdrawn when ctx ends, and the reply is its final outcome.
 func (m *Manager) Finish(ctx context.Context, k *Command) (reply *cfs.Reply, unsure bool, err error) {
 	defer func() { <-m.commands }()
-	reply, unsure, err = m.send(ctx, k)
-	for m.awaitRetry(ctx, k, reply, &err) {
-		var again bool
-		reply, again, err = m.send(ctx, k)
-		unsure = unsure || again
+	reply, unsure, err = m.sendUntilAnswered(ctx, k)
+	if err != nil && ctx.Err() != nil {
+		if wait := expiry.Settlement(ctx); wait != nil {
+			k.withdrawn, unsure = true, true
+			reply, _, err = m.sendUntilAnswered(wait, k)
+		}
 	}
 	k.In.seqs.settle(k.Seq)
 	if err == nil && reply.Kind != cfs.NoSession { // a refused command raises the floor too
@@ -146,6 +152,16 @@ func (m *Manager) Finish(ctx context.Context, k *Command) (reply *cfs.Reply, uns
 		}
 		raise(&k.In.ackedFloor, k.Floor)
 		raise(&k.In.ackedLowWater, k.LowWater)
+	}
+	return reply, unsure, err
+}
+
+func (m *Manager) sendUntilAnswered(ctx context.Context, k *Command) (reply *cfs.Reply, unsure bool, err error) {
+	reply, unsure, err = m.send(ctx, k)
+	for m.awaitRetry(ctx, k, reply, &err) {
+		var again bool
+		reply, again, err = m.send(ctx, k)
+		unsure = unsure || again
 	}
 	return reply, unsure, err
 }
@@ -171,16 +187,23 @@ func (m *Manager) awaitRetry(ctx context.Context, k *Command, reply *cfs.Reply, 
 // send sends a command, or completes the call that was started for it, and checks the reply.
 func (m *Manager) send(ctx context.Context, k *Command) (reply *cfs.Reply, unsure bool, err error) {
 	cmd, start := &k.Command, time.Now()
-	if k.call != nil {
+	switch {
+	case k.call != nil:
 		unsure, err = k.call.Wait(ctx)
 		k.call = nil
-	} else {
+	case k.withdrawn:
+		unsure, err = m.Leader.Call(ctx, wire.OpCommand, wire.CommandToPB(cmd.Withdrawal()), &k.reply)
+	default:
 		unsure, err = m.Leader.Call(ctx, wire.OpCommand, wire.CommandToPB(cmd), &k.reply)
 	}
 	if m.noteResponse(start, err); err != nil {
 		return nil, unsure, err
 	}
 	reply, err = wire.ReplyFromPB(&k.reply)
+	mayBeWithdrawn := k.withdrawn || k.Deadline != cfs.LeaderTime{}
+	if err == nil && reply.Kind == cfs.KindOK && len(reply.Results) == 0 && len(cmd.Ops) > 0 && mayBeWithdrawn {
+		reply.Kind = cfs.Expired
+	}
 	if err == nil && reply.Kind == cfs.KindOK && len(reply.Results) != len(cmd.Ops) {
 		err = cfs.Errorf("command", cfs.BadRequest, "%d results for %d operations", len(reply.Results), len(cmd.Ops))
 	}
@@ -213,6 +236,7 @@ var opNames = map[cfs.OpKind]string{
 	cfs.OpSetAttr: "set attributes", cfs.OpSetXattr: "set xattr", cfs.OpRemoveXattr: "remove xattr",
 	cfs.OpWrite: "commit extents", cfs.OpSwap: "swap extents", cfs.OpRelease: "release", cfs.OpSurrender: "return exclusive lease",
 	cfs.OpLock: "lock", cfs.OpRelocate: "relocate extents", cfs.OpAcquireFile: "acquire exclusive lease",
+	cfs.OpService: "update service",
 }
 
 // OpName names operation i of a command for an error message.

@@ -14,6 +14,10 @@
 // is the lowest one in flight, and the floor is the lowest stripe ID that may still be committed.
 // Every command carries both, and the cluster refuses anything below them.
 //
+// A command is withdrawn by an empty one with the same sequence number. The leader does that when
+// the command's deadline has passed, and the client when a caller that needs the outcome has given
+// up.
+//
 // The leader starts a new epoch to revoke all read leases of a session. The lease generation is the
 // client's own count of such events, including the loss of a session.
 //

@@ -63,6 +63,9 @@ func (m *Manager) Heartbeat() error {
 	if err != nil {
 		return err
 	}
+	if now := reply.Now; now != nil {
+		m.clock.Store(&clockReading{cfs.LeaderTime{Term: now.Term, NS: now.Ns}, time.Now()})
+	}
 	if m.hooks.Reported(req); reply.Epoch == st.Epoch {
 		s.opensSentIn = st.Epoch
 	} else {

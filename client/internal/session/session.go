@@ -120,11 +120,20 @@ type Manager struct {
 	opening  ctxsync.Mutex   // held while a session is replaced
 	ending   chanlock.Mutex  // held while an epoch ends
 	beats    notify.Notifier // after each heartbeat
+	clock    atomic.Pointer[clockReading]
+
+	// isFinal is set if the current session is never replaced, and finalEnded is closed when that has
+	// ended. opening guards both changes.
+	isFinal    bool
+	finalEnded chan struct{}
 }
 
 // NewManager returns a Manager that needs Open or Resume. A nil boot is CLOCK_BOOTTIME.
 func NewManager(c *Conn, boot func() int64, hooks Hooks) *Manager {
-	return &Manager{Conn: c, Leases: newLeases(boot), hooks: hooks, commands: make(chan struct{}, maxCommands), opening: ctxsync.NewMutex()}
+	return &Manager{
+		Conn: c, Leases: newLeases(boot), hooks: hooks, commands: make(chan struct{}, maxCommands), opening: ctxsync.NewMutex(),
+		finalEnded: make(chan struct{}),
+	}
 }
 
 // Resume makes a saved session the current one.
@@ -168,6 +177,15 @@ func (m *Manager) Replace(ctx context.Context, old *Session) error {
 	if m.ctx.Err() != nil { // Close has ended it
 		return cfs.E("open session", cfs.Closed, nil)
 	}
+	if m.isFinal {
+		select {
+		case <-m.finalEnded:
+		default:
+			m.Leases.expire()
+			close(m.finalEnded)
+		}
+		return old.EndedBy()
+	}
 	m.log.Warn("session expired; its uncommitted writes, if any, are lost", "session", uint64(old.ID), "err", old.EndedBy())
 	m.hooks.Expiring(old)
 	// The new session comes first, so that a write after a reported loss goes into it.
@@ -178,6 +196,19 @@ func (m *Manager) Replace(ctx context.Context, old *Session) error {
 	old.absence.changed.Notify()
 	return nil
 }
+
+// MakeFinal returns the current session, which is never replaced from now on.
+func (m *Manager) MakeFinal(ctx context.Context) (*Session, error) {
+	if err := m.opening.Lock(ctx); err != nil {
+		return nil, err
+	}
+	defer m.opening.Unlock()
+	m.isFinal = true
+	return m.Current(), nil
+}
+
+// FinalEnded returns a channel that is closed when the result of MakeFinal is known to have ended.
+func (m *Manager) FinalEnded() <-chan struct{} { return m.finalEnded }
 
 // End closes the session, so that other clients need not wait for it to expire. It calls invalidate
 // once the leases have ended here. Heartbeats must have stopped.
