@@ -438,13 +438,14 @@ func TestSmallObjectRequestCounts(t *testing.T) {
 		request  func(int)
 		want     float64
 	}{
-		{"PUT", "command", put, 3},
-		{"overwriting PUT", "command", put, 3},
+		{"PUT", "command", put, 1},
+		{"overwriting PUT", "command", put, 1},
 		{"PUT", "query", func(i int) { put(10 + i) }, 2}, // One looks for permissions to keep.
 		{"overwriting PUT", "query", put, 2},
 		{"first GET", "query", get, 4},
 		{"repeated GET", "query", get, 1},
 		{"GET", "command", get, 0},
+		{"DELETE", "command", func(i int) { must(t, g.deleteKey(b, fmt.Sprint("dir/", i))) }, 1},
 	} {
 		if got := fewest(c.op, c.request); got > c.want {
 			t.Errorf("a %s makes %.0f %s requests, want at most %.0f", c.name, got, c.op, c.want)

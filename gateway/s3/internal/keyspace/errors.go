@@ -40,7 +40,7 @@ func S3Error(err error) s3err.S3Error {
 		return s3err.GetAPIError(s3err.ErrEntityTooLarge)
 	case cfs.Overloaded, cfs.Busy:
 		return s3err.GetAPIError(s3err.ErrSlowDown)
-	case cfs.Unavailable, cfs.NotLeader, cfs.NoSession, cfs.Timeout, cfs.Canceled, cfs.Closed:
+	case cfs.Unavailable, cfs.NotLeader, cfs.NoSession, cfs.Timeout, cfs.Canceled, cfs.Closed, cfs.Expired:
 		return s3err.APIError{
 			Code: "ServiceUnavailable", HTTPStatusCode: http.StatusServiceUnavailable,
 			Description: "The gateway cannot reach the cluster or is shutting down. Try again.",

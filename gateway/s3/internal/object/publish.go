@@ -55,6 +55,14 @@ type destination struct {
 	private bool // see Options
 }
 
+// mode returns the mode of a new file, before the umask.
+func (d destination) mode() uint32 {
+	if d.private {
+		return 0o600
+	}
+	return 0o666
+}
+
 // locate walks to the key and applies the guard. It also returns the attributes of the key's
 // directory entry, which are zero if there is none.
 func (d destination) locate(ctx context.Context) (*keyspace.Path, cfs.Attr, error) {
@@ -94,10 +102,7 @@ func (d destination) createFile(ctx context.Context, sizeBytes uint64) (f *draft
 	if err := keyspace.CheckNewKey(d.key); err != nil {
 		return nil, err
 	}
-	b, mode := d.bucket, uint32(0o666)
-	if d.private {
-		mode = 0o600
-	}
+	b, mode := d.bucket, d.mode()
 	var path *keyspace.Path
 	err = retry(ctx, b, func() (err error) {
 		if d.guard != nil {
@@ -135,11 +140,19 @@ func (s *Store) publish(ctx context.Context, d destination, f *draft, digest *ke
 	if err := f.Sync(ctx); err != nil {
 		return err
 	}
-	return commit(ctx, func(ctx context.Context) error { return s.link(ctx, d, f, digest, m) })
+	return commit(ctx, func(ctx context.Context) error {
+		return s.link(ctx, d, f, digest, m, func(path *keyspace.Path, opts vfs.PublishOptions, p *vfs.Permissions) error {
+			return f.PublishAs(ctx, d.bucket.Cred, path.Dir(), path.Name, opts, p)
+		})
+	})
 }
 
-// link is publish for a draft whose data is durable.
-func (s *Store) link(ctx context.Context, d destination, f *draft, digest *keyspace.Digest, m keyspace.Metadata) error {
+// publishFunc gives an object's file its name, in a directory that exists.
+type publishFunc func(*keyspace.Path, vfs.PublishOptions, *vfs.Permissions) error
+
+// link checks the destination, creates its directories and calls publish, until that wins the race.
+// It does not use f.File.
+func (s *Store) link(ctx context.Context, d destination, f *draft, digest *keyspace.Digest, m keyspace.Metadata, publish publishFunc) error {
 	release, err := s.publishing.acquire(ctx, d.bucket.Name+"/"+d.key)
 	if err != nil {
 		return err
@@ -156,7 +169,7 @@ func (s *Store) link(ctx context.Context, d destination, f *draft, digest *keysp
 		}
 		opts.NoReplace = opts.IfTarget == 0
 		if err = path.MakeParents(ctx); err == nil {
-			err = f.PublishAs(ctx, d.bucket.Cred, path.Dir(), path.Name, opts, f.permissions)
+			err = publish(path, opts, f.permissions)
 		}
 		if err != nil {
 			s.warn("remove new directories", path.UndoMakeParents(context.WithoutCancel(ctx)))

@@ -40,6 +40,14 @@ func (s *Store) PutObject(ctx context.Context, in s3response.PutObjectInput) (ou
 }
 
 func (s *Store) putFile(ctx context.Context, d destination, p payload, m keyspace.Metadata) (keyspace.Digest, error) {
+	if p.sizeBytes < largeBufferBytes {
+		buf := s.buffers.get(p.sizeBytes)
+		if p.sizeBytes < int64(len(*buf)) {
+			defer s.buffers.put(buf)
+			return s.putSmall(ctx, d, p, m, *buf)
+		}
+		s.buffers.put(buf) // No large buffer was left.
+	}
 	f, err := d.createFile(ctx, uint64(p.sizeBytes))
 	if err != nil {
 		return keyspace.Digest{}, err

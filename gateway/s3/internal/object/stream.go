@@ -165,6 +165,18 @@ func newPayload(request any, body io.Reader, length *int64, a checksum.Algorithm
 // receive hashes a payload with h, writes it to dst, and verifies its length and checksum. dst may
 // be nil if the payload is declared to be empty.
 func (s *Store) receive(ctx context.Context, p payload, h *hasher, dst *vfs.File) error {
+	return s.receiveInto(ctx, p, h, func(data []byte, off uint64) error { return s.writeTo(ctx, dst, data, off) })
+}
+
+func (s *Store) writeTo(ctx context.Context, dst *vfs.File, data []byte, off uint64) error {
+	return s.completions.outlast(ctx, func() error {
+		_, err := dst.WriteAt(ctx, data, off)
+		return err
+	})
+}
+
+// receiveInto is receive for any destination.
+func (s *Store) receiveInto(ctx context.Context, p payload, h *hasher, write func(data []byte, off uint64) error) error {
 	err := s.pump(p.body, p.sizeBytes, h, func(data []byte, off uint64) error {
 		if int64(off)+int64(len(data)) > p.sizeBytes {
 			return s3err.GetAPIError(s3err.ErrContentLengthMismatch)
@@ -172,10 +184,7 @@ func (s *Store) receive(ctx context.Context, p payload, h *hasher, dst *vfs.File
 		if len(data) == 0 {
 			return nil
 		}
-		return s.completions.outlast(ctx, func() error {
-			_, err := dst.WriteAt(ctx, data, off)
-			return err
-		})
+		return write(data, off)
 	})
 	if received := optionsOf(ctx).Received; received != nil && err == nil {
 		received()
