@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"path/filepath"
@@ -43,6 +44,9 @@ Options follow a client in parentheses, or follow the path and apply to all of i
   secure: accept only source ports below 1024 (default, except for loopback clients); insecure
   resolve_groups: look up a user's groups on the gateway, for more than 16 groups
 
+With --service, several machines run the same gateway, and keepalived moves the address in --listen
+between them. The one that has the address serves, and its clients keep their locks.
+
 If the exports come from a configuration file, SIGHUP reloads them.
 "cfs server --export" runs the same gateway inside a server.`,
 		Example: `  cfs nfs --server storage-1 --export /data
@@ -70,17 +74,20 @@ func (f *nfsFlags) run(cmd *cobra.Command) error {
 	if err := f.gateway.Check(); err != nil {
 		return err
 	}
+	if f.gateway.HasService() && f.stateDir != "" {
+		return cli.Usage("--state-dir", "a gateway with --service keeps its records in the cluster")
+	}
 	f.gateway.EnableReload(cmd)
 	return f.process.Run(cmd, f.gateway.MemoryBytes(), f.start)
 }
 
 func (f *nfsFlags) start(ctx context.Context, h clientcmd.Host) (*client.Client, func(context.Context) error, error) {
-	dir := f.stateDir
-	if dir == "" {
-		dir = filepath.Join(nfsStateRoot, f.gateway.Listen())
-	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, nil, cfs.Errorf("create the state directory", cfs.KindOf(err), "%w; choose another with --state-dir", err)
+	var dir string
+	if !f.gateway.HasService() {
+		dir = cmp.Or(f.stateDir, filepath.Join(nfsStateRoot, f.gateway.Listen()))
+		if err := os.MkdirAll(dir, 0o700); err != nil {
+			return nil, nil, cfs.Errorf("create the state directory", cfs.KindOf(err), "%w; choose another with --state-dir", err)
+		}
 	}
 	g, err := f.gateway.Start(ctx, nfscmd.Host{Host: h, StateDir: dir})
 	if err != nil {

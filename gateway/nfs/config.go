@@ -62,6 +62,10 @@ type Config struct {
 	// StateDir holds the records of clients that may reclaim locks after a restart. If it is empty,
 	// no lock is reclaimed.
 	StateDir string
+	// Service, if set, is one that Client has taken. It holds those records instead, so that the
+	// clients of its previous gateway can reclaim their locks. The caller closes the Server when it
+	// is lost.
+	Service *client.Service
 	// MemoryBytes bounds the buffers of requests and replies. Zero means DefaultMemoryBytes.
 	MemoryBytes int64
 	// LeaseTime is how long the state of a silent NFSv4.1 client is kept. Zero means the default.

@@ -16,10 +16,10 @@ import (
 const maxDatagramCalls = 256
 
 // addLockManager creates the servers of NLM and NSM.
-func (s *Server) addLockManager(context.Context) (err error) {
-	s.nlm, err = nlm.New(nlm.Config{
+func (s *Server) addLockManager(ctx context.Context) (err error) {
+	s.nlm, err = nlm.New(ctx, nlm.Config{
 		Exports: s.exports, Session: s.cfg.Client.Session, Holds: s.cfg.Client.HoldsLock, RPC: s.rpc,
-		Observer: s.observer, StateDir: s.cfg.StateDir, Logger: s.cfg.Logger,
+		Observer: s.observer, StateDir: s.cfg.StateDir, Records: s.recordSet("nsm:"), Logger: s.cfg.Logger,
 	})
 	if err != nil {
 		return err

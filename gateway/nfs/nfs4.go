@@ -10,15 +10,15 @@ import (
 )
 
 // addNFS4 creates the NFSv4.1 server.
-func (s *Server) addNFS4(context.Context) error {
+func (s *Server) addNFS4(ctx context.Context) error {
 	cfg := nfs4.Config{
-		Exports: s.exports, Client: s.cfg.Client, StateDir: s.cfg.StateDir,
+		Exports: s.exports, Client: s.cfg.Client, StateDir: s.cfg.StateDir, Records: s.recordSet("nfs4:"),
 		LeaseTime: s.cfg.LeaseTime, Observer: s.observer, Logger: s.cfg.Logger,
 	}
 	if s.cfg.Gateways != nil {
 		cfg.Devices = &pnfs.Devices{Gateways: s.cfg.Gateways, Session: cfg.Client.Session, Now: time.Now, Logger: cfg.Logger}
 	}
-	server, err := nfs4.New(cfg)
+	server, err := nfs4.New(ctx, cfg)
 	if err != nil {
 		return err
 	}

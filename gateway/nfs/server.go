@@ -18,6 +18,7 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nlm"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/pnfs"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/records"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 )
 
@@ -34,6 +35,7 @@ type Server struct {
 	rpc      *rpc.Server
 	nfs3     *nfs3.Server
 	nlm      *nlm.Server
+	records  []string // of the service, at the start
 
 	mu      sync.Mutex
 	closers []func(context.Context) error // run in reverse order
@@ -48,7 +50,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	s := &Server{cfg: cfg, observer: observe.New(cfg.Client.Traces(), cfg.Logger)}
 	for _, step := range []func(context.Context) error{
-		s.openExports, s.listen, s.addPrograms, s.addNFS4, s.addLockManager, s.registerMetrics, s.serve, s.publish,
+		s.openExports, s.loadRecords, s.listen, s.addPrograms, s.addNFS4, s.addLockManager, s.registerMetrics, s.serve, s.publish,
 	} {
 		if err := step(ctx); err != nil {
 			return nil, errors.Join(err, s.Close(ctx))
@@ -76,6 +78,21 @@ func (s *Server) openExports(ctx context.Context) (err error) {
 		s.onClose(s.exports.Close)
 	}
 	return err
+}
+
+func (s *Server) loadRecords(ctx context.Context) (err error) {
+	if s.cfg.Service != nil {
+		s.records, err = s.cfg.Service.Records(ctx)
+	}
+	return err
+}
+
+// recordSet returns the service's records with a prefix, or nil if the gateway has no service.
+func (s *Server) recordSet(prefix string) *records.Set {
+	if s.cfg.Service == nil {
+		return nil
+	}
+	return records.NewSet(s.cfg.Service, s.records, prefix)
 }
 
 func (s *Server) listen(ctx context.Context) (err error) {

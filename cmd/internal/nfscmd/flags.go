@@ -3,12 +3,14 @@ package nfscmd
 import (
 	"fmt"
 	"net"
+	"net/netip"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
 
+	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
 	"github.com/claudefs/claudefs/gateway/nfs"
@@ -30,6 +32,7 @@ type Flags struct {
 	listen    address
 	advertise address
 	health    address
+	service   string
 	portmap   portmapMode
 	pnfs      cli.OnOff
 	memory    units.Bytes
@@ -44,6 +47,7 @@ func (f *Flags) Add(fl *pflag.FlagSet, prefix string) {
 	fl.Var(&f.listen, prefix+"listen", "HOST[:PORT] for NFS, MOUNT and NLM; no host means all addresses")
 	fl.Var(&f.advertise, prefix+"advertise", "HOST[:PORT] at which pNFS clients reach this gateway (default: the listen address, or the one that reaches the cluster)")
 	fl.Var(&f.health, prefix+"health", "[HOST]:PORT for health probes of the NFS gateway, which get /_health over plain HTTP (default: none)")
+	fl.StringVar(&f.service, prefix+"service", "", "name of the highly available service whose floating address is --"+prefix+"listen; the gateway is a standby while this machine lacks that address")
 	fl.Var(&f.portmap, prefix+"portmap", "register with rpcbind, or serve port 111 if it is not running; auto does so if the NFS port is 2049")
 	fl.Var(&f.pnfs, prefix+"pnfs", "give NFSv4.1 clients layouts that spread I/O over the gateways")
 	fl.Var(&f.memory, prefix+"memory", "memory for NFS requests and replies in flight")
@@ -70,8 +74,27 @@ func (f *Flags) Check() error {
 	if clientcmd.IsWildcard(f.advertise.host) && f.advertise.host != "" {
 		return cli.Usage("--"+f.prefix+"advertise", "clients cannot connect to %s: want an address of this machine", f.advertise.host)
 	}
+	return f.checkService()
+}
+
+func (f *Flags) checkService() error {
+	if f.service == "" {
+		return nil
+	}
+	if err := cfs.CheckServiceName(f.service); err != nil {
+		return cli.Usage("--"+f.prefix+"service", "%v", err)
+	}
+	if addr, err := netip.ParseAddr(f.listen.host); err != nil || addr.IsUnspecified() {
+		return cli.Usage("--"+f.prefix+"service", "needs the floating IP address in --%slisten", f.prefix)
+	}
+	if f.health.host == f.listen.host {
+		return cli.Usage("--"+f.prefix+"health", "a standby does not have the floating address: want a port alone, or an address of this machine")
+	}
 	return nil
 }
+
+// HasService reports whether the gateway keeps its records in the cluster.
+func (f *Flags) HasService() bool { return f.service != "" }
 
 // address is a TCP address whose port is optional. The port keeps its value if the text has none.
 type address struct {

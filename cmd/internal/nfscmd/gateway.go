@@ -35,74 +35,119 @@ const (
 // Host is what the surrounding process provides to a gateway.
 type Host struct {
 	clientcmd.Host
-	// StateDir holds the records of NFS clients that may reclaim locks.
+	// StateDir holds the records of NFS clients that may reclaim locks, unless there is a service.
 	StateDir string
 }
 
-// Gateway is a running NFS gateway with its own session.
+// server is an NFS server, or a failover that runs one at times.
+type server interface {
+	SetExports(context.Context, exportList) error
+	Healthy() error
+	Close(context.Context) error
+}
+
+// Gateway is a running NFS gateway.
 type Gateway struct {
+	// Client is a session that lasts as long as the gateway.
 	Client     *client.Client
-	server     *nfs.Server
+	server     server
 	stopHealth func() // nil without --health
 }
 
-// Start connects to the cluster and serves the exports. ctx bounds only the start.
+// Start connects to the cluster and serves the exports. With a service, it serves them only while
+// this machine has the floating address. ctx bounds only the start.
 func (f *Flags) Start(ctx context.Context, h Host) (*Gateway, error) {
-	// Reclaiming locks needs the same name after a restart, and different ones for two gateways.
-	h.Client.Name = pki.ThisMachine() + ":" + protocol + "@" + f.Listen()
-	h.Client.NoExclusiveLeases = true
-	c, err := client.New(ctx, h.Client)
+	c, err := f.connect(ctx, h, f.service != "")
 	if err != nil {
 		return nil, err
 	}
 	g := &Gateway{Client: c}
-	if err := f.serve(ctx, g, h); err != nil {
-		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
-		defer cancel()
-		_ = g.Close(closing) // Nothing has been written, and the session expires by itself.
+	if f.service != "" {
+		err = f.startFailover(ctx, g, h)
+	} else {
+		g.server, err = f.serve(ctx, c, h, f.exports, nfs.Config{StateDir: h.StateDir})
+	}
+	if err == nil {
+		err = f.serveHealth(ctx, g, h.Client.Logger)
+	}
+	if err != nil {
+		abort(ctx, g.Close)
 		return nil, err
 	}
 	return g, nil
 }
 
-func (f *Flags) serve(ctx context.Context, g *Gateway, h Host) error {
-	key, err := g.Client.GatewayKey(ctx, protocol)
+// abort undoes a failed start. Nothing has been written, and the session expires by itself.
+func abort(ctx context.Context, stop func(context.Context) error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
+	defer cancel()
+	_ = stop(ctx)
+}
+
+// connect opens a session, for a server or for a standby.
+func (f *Flags) connect(ctx context.Context, h Host, standby bool) (*client.Client, error) {
+	// Reclaiming locks needs the same name after a restart, and different ones for two gateways.
+	h.Client.Name = pki.ThisMachine() + ":" + protocol + "@" + f.Listen()
+	if standby {
+		h.Client.Name += " (standby)"
+	}
+	h.Client.NoExclusiveLeases = true
+	return client.New(ctx, h.Client)
+}
+
+// announcedServer is an NFS server that the cluster lists, and whose metrics the host serves.
+type announcedServer struct {
+	*nfs.Server
+	unregister func()
+}
+
+// SetExports implements server.
+func (s announcedServer) SetExports(ctx context.Context, list exportList) error {
+	return s.Server.SetExports(ctx, list.exports())
+}
+
+// Close implements server.
+func (s announcedServer) Close(ctx context.Context) error {
+	// The next server registers the same names. This comes first, because a registry is identified by
+	// its metrics, which the server removes when it closes.
+	s.unregister()
+	return s.Server.Close(ctx)
+}
+
+// serve starts a server on a client. It completes cfg, which says where the records are.
+func (f *Flags) serve(ctx context.Context, c *client.Client, h Host, exports exportList, cfg nfs.Config) (_ server, err error) {
+	if cfg.Key, err = c.GatewayKey(ctx, protocol); err != nil {
+		return nil, err
+	}
+	host, err := f.advertisedHost(ctx, c.Servers())
 	if err != nil {
-		return err
+		return nil, err
 	}
-	host, err := f.advertisedHost(ctx, g.Client.Servers())
-	if err != nil {
-		return err
-	}
-	reg, log := prometheus.NewRegistry(), h.Client.Logger
-	g.Client.Stats().Register(reg)
-	cfg := nfs.Config{
-		Client: g.Client, Key: key, Exports: f.exports.exports(), Listen: f.Listen(),
-		Portmap: f.portmap.enabled(f.listen.port), StateDir: h.StateDir, MemoryBytes: f.MemoryBytes(),
-		LeaseTime: f.leaseTime, Registerer: reg, Logger: log,
-	}
+	reg := prometheus.NewRegistry()
+	c.Stats().Register(reg)
+	cfg.Client, cfg.Exports, cfg.Listen, cfg.Portmap = c, exports.exports(), f.Listen(), f.portmap.enabled(f.listen.port)
+	cfg.MemoryBytes, cfg.LeaseTime, cfg.Registerer, cfg.Logger = f.MemoryBytes(), f.leaseTime, reg, h.Client.Logger
 	if f.pnfs {
-		cfg.Gateways = g.Client.Gateways
+		cfg.Gateways = c.Gateways
 	}
-	if g.server, err = nfs.Start(ctx, cfg); errors.Is(err, cfs.NotFound) {
-		return fmt.Errorf("%w; an export is a directory of the cluster, so create it through a mount", err)
+	started, err := nfs.Start(ctx, cfg)
+	if errors.Is(err, cfs.NotFound) {
+		return nil, fmt.Errorf("%w; an export is a directory of the cluster, so create it through a mount", err)
 	} else if err != nil {
-		return err
-	}
-	if err := f.serveHealth(ctx, g, log); err != nil {
-		return err
+		return nil, err
 	}
 	if err := h.Registerer.Register(reg); err != nil {
-		return cfs.E("register the NFS metrics", cfs.Invalid, err)
+		abort(ctx, started.Close)
+		return nil, cfs.E("register the NFS metrics", cfs.Invalid, err)
 	}
-	port := cmp.Or(f.advertise.port, g.server.Addr().(*net.TCPAddr).Port)
-	addr, err := h.Announce(ctx, g.Client, protocol, host, port)
+	s := announcedServer{started, func() { h.Registerer.Unregister(reg) }}
+	addr, err := h.Announce(ctx, c, protocol, host, cmp.Or(f.advertise.port, started.Addr().(*net.TCPAddr).Port))
 	if err != nil {
-		h.Registerer.Unregister(reg) // The next attempt registers the same names.
-		return err
+		abort(ctx, s.Close)
+		return nil, err
 	}
-	log.Info("serving NFS", "listen", g.server.Addr().String(), "advertise", addr, "exports", f.exports.String())
-	return nil
+	cfg.Logger.Info("serving NFS", "listen", started.Addr().String(), "advertise", addr, "exports", exports.String())
+	return s, nil
 }
 
 // advertisedHost returns the IP address at which clients reach the gateway. pNFS layouts cannot

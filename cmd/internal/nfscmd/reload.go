@@ -32,7 +32,7 @@ func (f *Flags) reload(ctx context.Context, g *Gateway, log *slog.Logger) {
 	var list exportList
 	err := f.reloader.Read(&list)
 	if err == nil && g != nil {
-		err = g.server.SetExports(ctx, list.exports())
+		err = g.server.SetExports(ctx, list)
 	}
 	if err != nil {
 		log.Error("cannot reload the NFS exports; the previous ones still apply", "err", err)

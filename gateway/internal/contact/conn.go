@@ -3,10 +3,9 @@ package contact
 import (
 	"context"
 	"time"
-)
 
-// ChangeTimeout is how long a gateway tries to make a change after the last byte of its request.
-const ChangeTimeout = 15 * time.Second
+	"github.com/claudefs/claudefs/internal/expiry"
+)
 
 // Conn is the context for the requests of one connection.
 type Conn struct {
@@ -24,7 +23,7 @@ type connKey struct{}
 // gateway closes. closeSocket is called in its own goroutine if the connection must be closed.
 func (m *Monitor) Accept(server context.Context, closeSocket func()) *Conn {
 	c := &Conn{monitor: m, server: server}
-	c.Context, c.cancel = context.WithCancel(server)
+	c.Context, c.cancel = context.WithCancel(expiry.Enforce(server))
 	if m != nil {
 		c.period = m.current.Load()
 		c.stops = append(c.stops, context.AfterFunc(c.period.serving, c.cancel), context.AfterFunc(c.period.open, closeSocket))
@@ -61,11 +60,15 @@ func Check(ctx context.Context) error {
 
 // WithDeadline returns the context for a change whose request was complete at the given time.
 func WithDeadline(ctx context.Context, complete time.Time) (context.Context, context.CancelFunc) {
-	return context.WithDeadline(ctx, complete.Add(ChangeTimeout))
+	return context.WithDeadline(ctx, complete.Add(expiry.Timeout))
 }
 
+// Settle returns the context for a change whose retransmission needs the result of the original. If
+// the request is abandoned while its command is in flight, the call waits to learn the outcome.
+func Settle(ctx context.Context) context.Context { return expiry.Settle(ctx, Detach(ctx)) }
+
 // Detach returns a context that has the values of ctx, but ends only when the gateway closes. It is
-// for work that must finish once it has begun.
+// for work that should finish once it has begun. Each of its changes still expires.
 func Detach(ctx context.Context) context.Context {
 	if c, ok := ctx.Value(connKey{}).(*Conn); ok {
 		return detached{c.server, context.WithoutCancel(ctx)}

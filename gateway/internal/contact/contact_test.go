@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/expiry"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
@@ -115,7 +116,7 @@ func TestEndAndDeadline(t *testing.T) {
 		conn := accept(t, m)
 		change, cancel := WithDeadline(conn, time.Now())
 		defer cancel()
-		time.Sleep(ChangeTimeout + time.Second)
+		time.Sleep(expiry.Timeout + time.Second)
 		if Check(change) == nil || Check(conn) != nil {
 			t.Errorf("after the deadline, the change has error %v and its connection %v", Check(change), Check(conn))
 		}

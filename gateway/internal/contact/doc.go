@@ -15,7 +15,7 @@
 //
 // A request counts as abandoned when its connection ends, when its deadline passes, and when the
 // gateway loses contact with the cluster. Its context then ends, so package client stops sending
-// its commands.
+// its commands. The leader enforces the deadline for those that were sent; see package expiry.
 //
 // # Losing contact
 //

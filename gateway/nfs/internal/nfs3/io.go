@@ -7,6 +7,7 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
+	"github.com/claudefs/claudefs/internal/expiry"
 	"github.com/claudefs/claudefs/vfs"
 )
 
@@ -87,7 +88,7 @@ func (r *request) write() error {
 // the verifier shows that it may have been lost.
 func (r *request) writeStable(o export.Object, data []byte, offset uint64) (int, vfs.Verifier, error) {
 	for range maxStableAttempts {
-		n, written, err := o.FS.WriteAt(r.ctx, r.cred, o.Ino, data, offset)
+		n, written, err := o.FS.WriteAt(expiry.Stable(r.ctx), r.cred, o.Ino, data, offset)
 		if err != nil {
 			return 0, 0, err
 		}

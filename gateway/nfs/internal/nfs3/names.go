@@ -55,7 +55,7 @@ func (r *request) add(handle []byte, name string, n *newAttrs, create func(dir e
 // addNode runs a procedure that creates an inode under a name that must not exist.
 func (r *request) addNode(handle []byte, name string, n *newAttrs, node export.Node) error {
 	node.Change = n.Change
-	return r.add(handle, name, n, func(dir export.Object) (vfs.Result, error) { return dir.CreateGuarded(r.ctx, r.cred, name, node) })
+	return r.add(handle, name, n, func(dir export.Object) (vfs.Result, error) { return dir.Create(r.ctx, r.cred, name, node) })
 }
 
 func (r *request) create() error {
@@ -136,21 +136,21 @@ func (r *request) mknod() error {
 			return vfs.Result{}, nfsstat.ErrInval
 		}
 		rdev := minor&0xff | major<<8 | minor&^0xff<<12
-		return dir.CreateGuarded(r.ctx, r.cred, name, export.Node{Type: typeBits, Rdev: rdev, Change: n.Change})
+		return dir.Create(r.ctx, r.cred, name, export.Node{Type: typeBits, Rdev: rdev, Change: n.Change})
 	})
 }
 
-func (r *request) remove() error { return r.removeWith(export.Object.Unlink) }
+func (r *request) remove() error { return r.removeWith((*vfs.FS).Unlink) }
 
-func (r *request) rmdir() error { return r.removeWith(export.Object.Rmdir) }
+func (r *request) rmdir() error { return r.removeWith((*vfs.FS).Rmdir) }
 
-func (r *request) removeWith(remove func(export.Object, context.Context, cfs.Cred, string) (vfs.Result, error)) error {
+func (r *request) removeWith(remove func(*vfs.FS, context.Context, cfs.Cred, cfs.Ino, string) (vfs.Result, error)) error {
 	handle, name := r.handle(), r.name()
 	dir, before, err := r.resolveForChange(handle)
 	if err = cmp.Or(err, checkNotDots(name)); err != nil {
 		return err
 	}
-	result, err := remove(dir, r.ctx, r.cred, name)
+	result, err := remove(dir.FS, r.ctx, r.cred, dir.Ino, name)
 	r.putWCC(&before, &result.Dir)
 	return err
 }
@@ -172,7 +172,7 @@ func (r *request) rename() error {
 	if err = cmp.Or(err, checkNotDots(fromName)); err != nil {
 		return err
 	}
-	result, err := from.Rename(r.ctx, r.cred, fromName, to.Ino, toName)
+	result, err := from.FS.Rename(r.ctx, r.cred, from.Ino, fromName, to.Ino, toName, vfs.RenameOptions{})
 	r.putWCC(&fromBefore, &result.Dir)
 	r.putWCC(&toBefore, &result.NewDir)
 	return err
@@ -188,7 +188,7 @@ func (r *request) link() error {
 	if err != nil {
 		return err
 	}
-	result, err := dir.Link(r.ctx, r.cred, file.Ino, name)
+	result, err := dir.FS.Link(r.ctx, r.cred, file.Ino, dir.Ino, name)
 	r.putPostOp(&result.Attr)
 	r.putWCC(&before, &result.Dir)
 	return err

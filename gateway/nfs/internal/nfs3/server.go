@@ -118,10 +118,10 @@ func (s *Server) ServeRPC(ctx context.Context, c *rpc.Call) error {
 		_, err := s.execute(ctx, c, p)
 		return err
 	}
-	// A WRITE has no deadline, because it may have to wait for its data to cross a slow link.
+	// The deadline of a WRITE starts later, because its data may have to cross a slow link.
 	if p.replay == once {
 		var cancel context.CancelFunc
-		ctx, cancel = contact.WithDeadline(ctx, time.Now())
+		ctx, cancel = contact.WithDeadline(contact.Settle(ctx), time.Now())
 		defer cancel()
 	}
 	// A retransmission needs a reply, however long its original takes.

@@ -96,9 +96,9 @@ func (c *compound) step(ctx context.Context) nfsstat.Status {
 	switch {
 	case !abandonable:
 		ctx = contact.Detach(ctx)
-	case op.flags&changes != 0 && number != proto.OpWrite: // Data may have to cross a slow link.
+	case op.flags&changes != 0 && number != proto.OpWrite: // Its deadline starts later.
 		var cancel context.CancelFunc
-		ctx, cancel = contact.WithDeadline(ctx, c.received)
+		ctx, cancel = contact.WithDeadline(contact.Settle(ctx), c.received)
 		defer cancel()
 	}
 	observed := c.observed.Begin(ctx, index)

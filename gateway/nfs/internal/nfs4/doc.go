@@ -2,7 +2,7 @@
 // (RFC 8435). It has no delegations, named attributes, NFSv4 ACLs or RPCSEC_GSS. Of minor version
 // 2, whose features are all optional, it has only extended attributes (RFC 8276).
 //
-//	s, err := nfs4.New(nfs4.Config{Exports: exports, ...})
+//	s, err := nfs4.New(ctx, nfs4.Config{Exports: exports, ...})
 //	if err != nil {
 //		return err
 //	}
@@ -12,12 +12,13 @@
 // A COMPOUND is decoded and executed one operation at a time. Each operation is a method of
 // compound that reads its arguments, calls package state and package vfs, and appends its results.
 //
-// An open is only an entry in the state table. Its I/O takes the same path as that of NFSv3,
-// through [vfs.FS.Preauthorized], so all writes of an export share one verifier.
+// An open is an entry in the state table, and keeps its file with [client.Client.Keep]. Its I/O
+// takes the same path as that of NFSv3, through [vfs.FS.Preauthorized], so all writes of an export
+// share one verifier.
 //
 // # Lock order
 //
-//	recordFile.mu
+//	recorder.saving
 //	backChannel.slot
 //	  state.Table.mu
 //

@@ -88,7 +88,7 @@ func start(t testing.TB, o options) *server {
 	if o.gateways != nil {
 		cfg.Devices = &pnfs.Devices{Gateways: o.gateways, Session: s.cluster.Session, Now: cfg.Now, Logger: logger}
 	}
-	handler, transport, l := value(nfs4.New(cfg)), rpc.NewServer(rpc.Config{Contact: o.contact}), value(env.Listen("tcp", "127.0.0.1:0"))
+	handler, transport, l := value(nfs4.New(context.Background(), cfg)), rpc.NewServer(rpc.Config{Contact: o.contact}), value(env.Listen("tcp", "127.0.0.1:0"))
 	s.metrics.MustRegister(handler, cfg.Observer)
 	transport.Register(proto.Program, proto.Version, handler)
 	transport.Serve(l)

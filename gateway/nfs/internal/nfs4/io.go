@@ -7,6 +7,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
+	"github.com/claudefs/claudefs/internal/expiry"
 )
 
 // maxIOBytes bounds the data of a READ or WRITE.
@@ -52,6 +53,9 @@ func (c *compound) write(ctx context.Context) nfsstat.Status {
 	}
 	if off > cfs.MaxFileSize-uint64(len(data)) {
 		return nfsstat.ErrFBig
+	}
+	if stable != proto.Unstable {
+		ctx = expiry.Stable(ctx)
 	}
 	n, verifier, err := fs.WriteAt(ctx, c.cred(), c.current.Ino, data, off)
 	if err != nil {

@@ -37,6 +37,7 @@ func (c *compound) readLockRange(typ cfs.LockType) (cfs.Lock, nfsstat.Status) {
 	case length == 0 || off+length < off:
 		return l, nfsstat.ErrInval
 	}
+	l.Flock = l.CoversFile()
 	return l, nfsstat.OK
 }
 

@@ -98,7 +98,7 @@ func (c *compound) create(ctx context.Context) nfsstat.Status {
 		return st
 	}
 	node.Change = ch.Change
-	r, err := c.current.CreateGuarded(ctx, c.cred(), name, node)
+	r, err := c.current.Create(ctx, c.cred(), name, node)
 	c.current = c.reach(c.current.Export, r.Attr.Ino, r.Attr.Mode)
 	c.writeChangeInfo(&before, &r.Dir)
 	ch.appliedTo(&r.Attr).Write(c.res)
@@ -115,11 +115,11 @@ func (c *compound) remove(ctx context.Context) nfsstat.Status {
 	if err != nil {
 		return c.status(err)
 	}
-	remove := c.current.Unlink
+	remove := c.current.FS.Unlink
 	if victim.IsDir() {
-		remove = c.current.Rmdir
+		remove = c.current.FS.Rmdir
 	}
-	r, err := remove(ctx, c.cred(), name)
+	r, err := remove(ctx, c.cred(), c.current.Ino, name)
 	c.writeChangeInfo(&before, &r.Dir)
 	return c.status(err)
 }
@@ -144,7 +144,7 @@ func (c *compound) link(ctx context.Context) nfsstat.Status {
 	if source, st := c.attrOf(ctx, &c.saved); st != nfsstat.OK || source.IsDir() {
 		return cmp.Or(st, nfsstat.ErrIsDir)
 	}
-	r, err := c.current.Link(ctx, c.cred(), c.saved.Ino, name)
+	r, err := c.current.FS.Link(ctx, c.cred(), c.saved.Ino, c.current.Ino, name)
 	c.writeChangeInfo(&before, &r.Dir)
 	return c.status(err)
 }
@@ -160,7 +160,7 @@ func (c *compound) rename(ctx context.Context) nfsstat.Status {
 	if st := cmp.Or(fromStatus, toStatus, oldStatus, newStatus); st != nfsstat.OK {
 		return st
 	}
-	r, err := c.saved.Rename(ctx, c.cred(), oldName, to.Ino, newName)
+	r, err := c.saved.FS.Rename(ctx, c.cred(), from.Ino, oldName, to.Ino, newName, vfs.RenameOptions{})
 	c.writeChangeInfo(&from, &r.Dir)
 	c.writeChangeInfo(&to, &r.NewDir)
 	return c.status(err)

@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/state"
@@ -106,7 +107,9 @@ func (c *compound) open(ctx context.Context) nfsstat.Status {
 		return st
 	}
 	// Without its record a client merely cannot reclaim, but a deny mode would lapse unnoticed.
-	if !c.records.sync(c.table) && a.Deny != 0 {
+	if err := c.records.sync(ctx, c.table); nfsstat.Of(err) == nfsstat.ErrDelay {
+		return c.status(err)
+	} else if err != nil && a.Deny != 0 {
 		return nfsstat.ErrServerFault
 	}
 	f, st := c.findOrCreate(ctx, &a)
@@ -124,7 +127,7 @@ func (c *compound) open(ctx context.Context) nfsstat.Status {
 	}
 	var id proto.StateID
 	if st == nfsstat.OK {
-		id, st = c.table.Open(c.client, a.OpenRequest)
+		id, st = c.addOpen(ctx, &a, f.created)
 	}
 	if st == nfsstat.ErrShareDenied && reclaim {
 		return nfsstat.ErrReclaimConflict
@@ -133,6 +136,23 @@ func (c *compound) open(ctx context.Context) nfsstat.Status {
 	c.writeChangeInfo(&f.dirBefore, &f.dirAfter)
 	c.writeOpenResults(&a, set)
 	return st
+}
+
+// addOpen keeps the current file, and adds the open to the table.
+func (c *compound) addOpen(ctx context.Context, a *openArgs, created bool) (id proto.StateID, st nfsstat.Status) {
+	if created { // A repeated request would find the name taken.
+		ctx = contact.Detach(ctx)
+	}
+	var err error
+	switch a.Release, err = c.cfg.Client.Keep(ctx, a.Ino); {
+	case err == nil:
+	case created: // Another client has removed the file already, so its handle is stale.
+	case a.claim == proto.ClaimNull && errors.Is(err, cfs.Stale): // The name may have a new file.
+		return id, nfsstat.ErrDelay
+	default:
+		return id, c.status(err)
+	}
+	return c.table.Open(c.client, a.OpenRequest)
 }
 
 func (c *compound) writeOpenResults(a *openArgs, set proto.Bitmap) {
@@ -196,11 +216,7 @@ func (c *compound) createFile(ctx context.Context, a *openArgs, f *opened) (err 
 	if a.exclusive() {
 		r, f.created, err = c.current.CreateExclusive(ctx, c.cred(), a.name, a.attrs.Change, a.verifier)
 	} else {
-		create := c.current.CreateGuarded
-		if a.how == proto.CreateUnchecked {
-			create = c.current.Create
-		}
-		r, err = create(ctx, c.cred(), a.name, export.Node{Type: cfs.ModeRegular, Change: a.attrs.Change})
+		r, err = c.current.Create(ctx, c.cred(), a.name, export.Node{Type: cfs.ModeRegular, Change: a.attrs.Change})
 		f.created = err == nil
 	}
 	if f.Attr, f.own = r.Attr, err == nil; f.created {

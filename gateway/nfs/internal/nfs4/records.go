@@ -1,120 +1,125 @@
 package nfs4
 
 import (
-	"bytes"
+	"context"
 	"crypto/rand"
-	"encoding/binary"
-	"errors"
-	"hash/crc32"
-	"io/fs"
+	"encoding/hex"
 	"log/slog"
-	"os"
-	"path/filepath"
-	"sync"
+	"strings"
+	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/state"
-	"github.com/claudefs/claudefs/internal/durable"
-	"github.com/claudefs/claudefs/internal/xdr"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/records"
 )
 
-// The record file holds, in XDR: recordMagic, the server's identity, an array of client records,
-// and the CRC-32 of all that.
-const (
-	recordFileName = "nfs4-clients"
-	recordMagic    = "cfsnfs4\x01"
-)
-
-// recordFile stores the clients that may reclaim state after a restart.
-type recordFile struct {
-	path string // empty if nothing is stored
-	log  *slog.Logger
+// serverRecords is what a server needs after a restart.
+type serverRecords struct {
 	// identity is the server's owner and scope. Clients take two addresses with the same identity
 	// for one server, and reclaim state only from the identity that granted it.
 	identity [16]byte
+	clients  []state.Record
+}
 
-	mu      sync.Mutex
-	version uint64 // of the stored records
+// recordStore keeps a server's records. Its calls do not overlap, and load comes first.
+type recordStore interface {
+	// load fills in what is stored. Damaged records count as missing, which only denies reclaims.
+	load(*serverRecords) error
+	save(context.Context, serverRecords) error
+}
+
+// recorder stores the clients that may reclaim state after a restart.
+type recorder struct {
+	store    recordStore // nil if nothing is stored
+	log      *slog.Logger
+	identity [16]byte
+
+	version atomic.Uint64 // of the stored records
+	saving  chan struct{} // a lock, which guards store and failing
 	failing bool
 }
 
-// openRecordFile reads the file in dir, or creates it. A damaged file counts as empty, which only
-// denies reclaims.
-func openRecordFile(dir string, log *slog.Logger) (*recordFile, []state.Record, error) {
-	f := &recordFile{log: log}
-	rand.Read(f.identity[:])
-	if dir == "" {
-		return f, nil, nil
+// openRecorder loads the records, and stores the identity if that is new.
+func openRecorder(ctx context.Context, cfg *Config) (*recorder, []state.Record, error) {
+	r := &recorder{log: cfg.Logger, saving: make(chan struct{}, 1)}
+	var stored serverRecords
+	rand.Read(stored.identity[:])
+	var err error
+	if cfg.Records != nil {
+		r.store = serviceStore{cfg.Records}
+	} else if cfg.StateDir != "" {
+		r.store = recordFile{cfg.StateDir, cfg.Logger}
 	}
-	f.path = filepath.Join(dir, recordFileName)
-	var records []state.Record
-	content, err := os.ReadFile(f.path)
-	if errors.Is(err, fs.ErrNotExist) {
-		err = os.MkdirAll(dir, 0o700)
-	} else if err == nil {
-		var ok bool
-		if records, ok = f.decode(content); !ok {
-			log.Warn("NFSv4 client records are damaged; clients cannot reclaim their locks", "path", f.path)
+	if r.store != nil {
+		if err = r.store.load(&stored); err == nil {
+			err = r.store.save(ctx, stored)
 		}
 	}
-	if err == nil {
-		err = durable.Replace(f.path, f.encode(records))
-	}
 	if err != nil {
-		return nil, nil, cfs.E("open NFSv4 client records", cfs.IO, err)
+		return nil, nil, cfs.E("open NFSv4 client records", cfs.KindOf(err), err)
 	}
-	return f, records, nil
+	r.identity = stored.identity
+	return r, stored.clients, nil
 }
 
-func (f *recordFile) encode(records []state.Record) []byte {
-	w := xdr.Writer{B: []byte(recordMagic)}
-	w.Fixed(f.identity[:])
-	w.Uint32(uint32(len(records)))
-	for _, r := range records {
-		w.Fixed(r.Owner[:])
-		w.Bool(r.Denies)
+// sync stores the table's records if they have changed.
+func (r *recorder) sync(ctx context.Context, t *state.Table) error {
+	if r.store == nil || t.RecordsVersion() == r.version.Load() {
+		return nil
 	}
-	w.Uint32(crc32.ChecksumIEEE(w.B))
-	return w.B
-}
-
-func (f *recordFile) decode(content []byte) (records []state.Record, ok bool) {
-	end := len(content) - crc32.Size
-	if end < len(recordMagic) || !bytes.HasPrefix(content, []byte(recordMagic)) ||
-		binary.BigEndian.Uint32(content[end:]) != crc32.ChecksumIEEE(content[:end]) {
-		return nil, false
+	select {
+	case r.saving <- struct{}{}:
+	case <-ctx.Done():
+		return cfs.ContextError(ctx, "store NFSv4 client records")
 	}
-	r := xdr.NewReader(content[len(recordMagic):end])
-	identity := r.Fixed(len(f.identity))
-	records = make([]state.Record, r.Count(2*state.MaxClients))
-	for i := range records {
-		copy(records[i].Owner[:], r.Fixed(len(state.OwnerID{})))
-		records[i].Denies = r.Bool()
-	}
-	if r.Err() != nil {
-		return nil, false
-	}
-	copy(f.identity[:], identity)
-	return records, true
-}
-
-// sync stores the table's records if they have changed, and reports whether the file is current.
-func (f *recordFile) sync(t *state.Table) bool {
-	if f.path == "" {
-		return true
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	defer func() { <-r.saving }()
 	version := t.RecordsVersion()
-	if version == f.version {
-		return true
+	if version == r.version.Load() {
+		return nil
 	}
-	err := durable.Replace(f.path, f.encode(t.Records()))
+	err := r.store.save(ctx, serverRecords{r.identity, t.Records()})
 	if err == nil {
-		f.version = version
-	} else if !f.failing {
-		f.log.Error("failed to store NFSv4 client records; new clients cannot reclaim their locks after a restart", "err", err)
+		r.version.Store(version)
+	} else if !r.failing && ctx.Err() == nil {
+		r.log.Error("failed to store NFSv4 client records; new clients cannot reclaim their locks after a restart", "err", err)
 	}
-	f.failing = err != nil
-	return err == nil
+	r.failing = err != nil
+	return err
+}
+
+// serviceStore keeps the records in the cluster: one for the identity, and one for each client.
+type serviceStore struct{ set *records.Set }
+
+// Each record is one of these words, "=", and an ID in hex.
+const (
+	identityRecord = "identity"
+	clientRecord   = "client"
+	denierRecord   = "denier" // a client with state.Record.Denies
+)
+
+func (s serviceStore) load(r *serverRecords) error {
+	for _, record := range s.set.Initial() {
+		kind, text, _ := strings.Cut(record, "=")
+		switch id, err := hex.DecodeString(text); {
+		case err != nil:
+		case kind == identityRecord && len(id) == len(r.identity):
+			r.identity = [16]byte(id)
+		case (kind == clientRecord || kind == denierRecord) && len(id) == len(state.OwnerID{}):
+			// If an interrupted change has left both, the denier comes last, and wins.
+			r.clients = append(r.clients, state.Record{Owner: state.OwnerID(id), Denies: kind == denierRecord})
+		}
+	}
+	return nil
+}
+
+func (s serviceStore) save(ctx context.Context, r serverRecords) error {
+	all := []string{identityRecord + "=" + hex.EncodeToString(r.identity[:])}
+	for _, c := range r.clients {
+		kind := clientRecord
+		if c.Denies {
+			kind = denierRecord
+		}
+		all = append(all, kind+"="+hex.EncodeToString(c.Owner[:]))
+	}
+	return s.set.Replace(ctx, all)
 }

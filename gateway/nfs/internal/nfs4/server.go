@@ -18,6 +18,7 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/state"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/pnfs"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/records"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 )
 
@@ -44,6 +45,8 @@ type Config struct {
 	Client  *client.Client // of the exports
 	// StateDir holds the client records. If it is empty, nothing can be reclaimed after a restart.
 	StateDir string
+	// Records, if set, holds them instead, for a service whose locks last for cfs.ServiceGrace.
+	Records *records.Set
 	// LeaseTime is how long a silent client keeps its state. Zero means DefaultLeaseTime.
 	LeaseTime time.Duration
 	// Devices are the data servers. Nil disables pNFS.
@@ -59,7 +62,7 @@ type Server struct {
 	cfg        Config
 	lease      time.Duration // as advertised
 	table      *state.Table
-	records    *recordFile
+	records    *recorder
 	lastPseudo atomic.Pointer[pseudoFS]
 	attrs      attrTable
 	waiters    lockWaiters
@@ -71,8 +74,8 @@ type Server struct {
 	wg     sync.WaitGroup
 }
 
-// New returns a server, which the caller closes after the RPC server.
-func New(cfg Config) (*Server, error) {
+// New returns a server, which the caller closes after the RPC server. ctx bounds only the call.
+func New(ctx context.Context, cfg Config) (*Server, error) {
 	cfg.LeaseTime = cmp.Or(cfg.LeaseTime, DefaultLeaseTime)
 	if cfg.LeaseTime < time.Second {
 		return nil, cfs.Errorf("nfs", cfs.Usage, "invalid lease time %v: must be at least 1s", cfg.LeaseTime)
@@ -80,23 +83,28 @@ func New(cfg Config) (*Server, error) {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	file, records, err := openRecordFile(cfg.StateDir, cfg.Logger)
+	recorder, reclaimers, err := openRecorder(ctx, &cfg)
 	if err != nil {
 		return nil, err
 	}
 	s := &Server{
-		cfg: cfg, lease: min(cfg.LeaseTime, maxAdvertisedLease).Truncate(time.Second), records: file,
+		cfg: cfg, lease: min(cfg.LeaseTime, maxAdvertisedLease).Truncate(time.Second), records: recorder,
 		attrs: newAttrTable(), metrics: newMetrics(),
 		waiters: lockWaiters{waiting: map[waiterKey]*lockWaiter{}, wake: make(chan struct{}, 1)},
 	}
 	s.lastPseudo.Store(newPseudoFS(cfg.Exports.Table(), cfg.Now().UnixNano()))
+	grace := graceLeases * s.lease
+	if cfg.Records != nil {
+		grace = cfs.ServiceGrace
+	}
 	s.table = state.New(state.Config{
-		Now: cfg.Now, ClusterSession: cfg.Client.Session, Lease: cfg.LeaseTime, Records: records, Grace: graceLeases * s.lease,
+		Now: cfg.Now, ClusterSession: cfg.Client.Session, Lease: cfg.LeaseTime, Records: reclaimers, Grace: grace,
 	})
 	cfg.Client.WatchLocks(s.table.RevokeOwner)
 	s.observed = cfg.Observer.Protocol("nfs4", Operations())
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.repeat(nil, s.expire)
+	s.repeat(nil, func() { _ = s.records.sync(s.ctx, s.table) }) // It logs a failure.
 	s.repeat(nil, func() { s.release(s.ctx, s.table.TakeDeadLocks()) })
 	s.repeat(s.waiters.wake, s.notifyWaiters)
 	return s, nil
@@ -107,6 +115,7 @@ func New(cfg Config) (*Server, error) {
 func (s *Server) Close() {
 	s.cancel()
 	s.wg.Wait()
+	s.table.ReleaseFiles()
 }
 
 // ServeRPC implements rpc.Handler.
@@ -145,7 +154,6 @@ func (s *Server) expire() {
 		s.metrics.expired.Inc()
 		s.cfg.Logger.Warn("NFSv4 client's lease expired; its opens and locks are released", "client", name)
 	}
-	s.records.sync(s.table)
 	s.sendRecalls(s.table.RecallOlder(pnfs.CapabilityTTL/2, maxRecallsPerTick))
 }
 

@@ -24,7 +24,7 @@ var byKind = map[cfs.Kind]Status{
 
 	// The client should outlast a failover or a restart. If writes were lost, the verifier says so.
 	cfs.Unavailable: ErrDelay, cfs.NotLeader: ErrDelay, cfs.Timeout: ErrDelay,
-	cfs.Overloaded: ErrDelay, cfs.Canceled: ErrDelay, cfs.Closed: ErrDelay,
+	cfs.Overloaded: ErrDelay, cfs.Canceled: ErrDelay, cfs.Closed: ErrDelay, cfs.Expired: ErrDelay,
 	cfs.NoSession: ErrDelay, cfs.NoLease: ErrDelay, cfs.Conflict: ErrDelay, cfs.Superseded: ErrDelay,
 }
 

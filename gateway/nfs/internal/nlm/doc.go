@@ -1,7 +1,7 @@
 // Package nlm serves the byte-range locks of NFSv3: version 4 of the Network Lock Manager, and the
 // part of the Network Status Monitor (NSM) by which both sides announce restarts.
 //
-//	s, err := nlm.New(nlm.Config{Exports: exports, Session: c.Session, RPC: server, ...})
+//	s, err := nlm.New(ctx, nlm.Config{Exports: exports, Session: c.Session, RPC: server, ...})
 //	if err != nil {
 //		return err
 //	}
@@ -22,9 +22,9 @@
 //
 // # Restarts
 //
-// The server stores the address of a client before it grants it a lock. After a restart or the loss
-// of the session, it notifies those clients, and they reclaim their locks. There is no grace
-// period: a reclaim succeeds only if the earlier session still holds the lock.
+// The server stores the address of a client before it grants it a lock. After a restart, a failover
+// or the loss of the session, it notifies those clients, and they reclaim their locks. It delays no
+// other request meanwhile: a reclaim succeeds only if an earlier session still holds the lock.
 //
-// No mutex is held across a request to the cluster or to a client.
+// Only monitor.changing is held across a request.
 package nlm

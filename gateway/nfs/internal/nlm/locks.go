@@ -13,6 +13,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/vfs"
 )
 
@@ -161,7 +162,9 @@ func (s *Server) lock(ctx context.Context, r *request) (status, error) {
 		return noLocks, nil
 	}
 	if r.monitored {
-		if err := s.monitor.add(r.peer); err != nil {
+		if err := s.monitor.add(ctx, r.peer); nfsstat.Of(err) == nfsstat.ErrDelay {
+			return retryLater, nil
+		} else if err != nil {
 			s.cfg.Logger.Warn("cannot record an NLM client", "client", r.peer.client, "err", err)
 			return noLocks, nil
 		}

@@ -117,7 +117,7 @@ func (f *fixture) start() {
 	f.cfg.Session, f.cfg.Holds = f.cluster.Session, f.cluster.HoldsLock
 	transport := rpc.NewServer(rpc.Config{Dial: env.Dial})
 	f.cfg.Exports, f.cfg.RPC, f.cfg.Observer = exports, transport, observe.New(nil, quiet)
-	s := value(New(f.cfg))
+	s := value(New(context.Background(), f.cfg))
 	transport.Register(Program, Version, s)
 	transport.Register(StatusProgram, StatusVersion, s.Status())
 	l := value(env.Listen("tcp", "127.0.0.1:0"))
@@ -353,7 +353,7 @@ func TestReclaimAfterRestart(t *testing.T) {
 	f, ctx := newFixture(t), t.Context()
 	l := f.lockOf(1, 0, 10)
 	want(t, f.Lock(ctx, l), nil)
-	before, _ := f.server.monitor.current()
+	before := f.server.monitor.current().state
 	f.stop() // The session lives on, as after a kill.
 	f.start()
 	if state := f.awaitNotification(); state <= before || state%2 != 1 {
@@ -367,12 +367,12 @@ func TestReclaimAfterRestart(t *testing.T) {
 	want(t, f.Lock(ctx, f.lockOf(2, 0, 1)), nil)
 
 	m := f.server.monitor
-	want(t, m.sweep(f.server.locks.peers(), time.Now()), nil)
-	if _, peers := value(openMonitor(f.cfg.StateDir)).current(); len(peers) != 1 {
+	want(t, m.sweep(ctx, f.server.locks.peers(), time.Now()), nil)
+	if peers := value(newMonitorStore(&f.cfg).load()).peers; len(peers) != 1 {
 		t.Errorf("recorded clients = %v", peers)
 	}
-	want(t, m.sweep(nil, time.Now()), nil)
-	if _, peers := value(openMonitor(f.cfg.StateDir)).current(); len(peers) != 0 {
+	want(t, m.sweep(ctx, nil, time.Now()), nil)
+	if peers := value(newMonitorStore(&f.cfg).load()).peers; len(peers) != 0 {
 		t.Errorf("idle clients = %v", peers)
 	}
 }

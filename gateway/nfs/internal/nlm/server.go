@@ -17,6 +17,7 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/portmap"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/records"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 	"github.com/claudefs/claudefs/internal/xdr"
 )
@@ -90,6 +91,8 @@ type Config struct {
 	Observer *observe.Observer
 	// StateDir holds the clients to notify after a restart. If it is empty, none is notified.
 	StateDir string
+	// Records, if set, holds them instead.
+	Records *records.Set
 	// PortmapPort is the port of the clients' portmappers. Zero means portmap.Port.
 	PortmapPort uint16
 	Logger      *slog.Logger
@@ -111,11 +114,11 @@ type Server struct {
 	waiters map[waiterKey]*waiter
 }
 
-// New returns a Server. The caller closes it after the RPC server.
-func New(cfg Config) (*Server, error) {
-	m, err := openMonitor(cfg.StateDir)
+// New returns a Server. ctx bounds only the call. The caller closes it after the RPC server.
+func New(ctx context.Context, cfg Config) (*Server, error) {
+	m, err := openMonitor(ctx, newMonitorStore(&cfg))
 	if err != nil {
-		return nil, cfs.E("open the NFS lock records", cfs.IO, err)
+		return nil, cfs.E("open the NFS lock records", cfs.KindOf(err), err)
 	}
 	s := &Server{
 		cfg: cfg, monitor: m, locks: lockTable{holdings: map[holdingKey]*holding{}},
@@ -243,7 +246,7 @@ func (s *Server) decode(c *rpc.Call, proc uint32) (_ *request, err error) {
 	if length != 0 && length <= math.MaxInt64-offset {
 		r.lock.End = offset + length - 1
 	}
-	r.lock.Kind, r.lock.Owner, r.lock.PID = cfs.LockPosix, r.owner(), r.pid
+	r.lock.Kind, r.lock.Owner, r.lock.PID, r.lock.Flock = cfs.LockPosix, r.owner(), r.pid, r.lock.CoversFile()
 	r.file, err = s.cfg.Exports.Table().Resolve(handle, c.From)
 	if r.ino = r.file.Ino; err != nil {
 		if r.file.Export = s.formerExport(r, proc); r.file.Export == nil || !r.file.Admits(c.From) {

@@ -40,9 +40,8 @@ func (s *Server) serveStatus(ctx context.Context, c *rpc.Call) error {
 	switch c.Proc {
 	case procStat:
 		c.Args.Opaque(maxObject)
-		state, _ := s.monitor.current()
 		c.Reply.Uint32(0) // success
-		c.Reply.Uint32(state)
+		c.Reply.Uint32(s.monitor.current().state)
 	case procNotify:
 		name, newState := c.Args.String(maxObject), c.Args.Uint32()
 		if c.Args.Err() == nil && s.cfg.Exports.Table().Admits(c.From) {
@@ -72,10 +71,10 @@ func (s *Server) Start() {
 			now, ownerLost := s.cfg.Session(), s.locks.lost.Swap(false)
 			if now != session || ownerLost {
 				stop()
-				err = s.monitor.advance()
+				err = s.monitor.advance(s.ctx)
 				session, stop = now, s.notifyAll()
 			} else if time.Since(swept) > idlePeerTimeout {
-				err = s.monitor.sweep(s.locks.peers(), swept)
+				err = s.monitor.sweep(s.ctx, s.locks.peers(), swept)
 				swept = time.Now()
 			}
 			if err != nil {
@@ -88,9 +87,9 @@ func (s *Server) Start() {
 // notifyAll starts to tell the monitored clients that they must reclaim their locks.
 func (s *Server) notifyAll() (stop context.CancelFunc) {
 	ctx, stop := context.WithTimeout(s.ctx, notifyTimeout)
-	state, peers := s.monitor.current()
-	for _, p := range peers {
-		s.wg.Go(func() { s.notify(ctx, p, state) })
+	now := s.monitor.current()
+	for _, p := range now.peers {
+		s.wg.Go(func() { s.notify(ctx, p, now.state) })
 	}
 	return stop
 }

@@ -15,6 +15,7 @@ type file struct {
 	ino          cfs.Ino
 	access, deny shareCounts
 	holders      map[*Client]*holder
+	release      func() // see OpenRequest.Release
 }
 
 // holder is the state of one client on one file. It exists while the client has the file open.
@@ -70,6 +71,9 @@ type OpenRequest struct {
 	Ino          cfs.Ino
 	Owner        []byte
 	Access, Deny proto.Share
+	// Release, if set, ends whatever keeps the file. Open passes it to the table, which calls it once,
+	// when the file is no longer open or another call keeps it. It must not block.
+	Release func()
 }
 
 // findOpen returns the owner's open of the file, or nil, and whether r conflicts with the others.
@@ -106,6 +110,7 @@ func (t *Table) Open(c *Client, r OpenRequest) (proto.StateID, nfsstat.Status) {
 	owner := OwnerID(sha256.Sum256(r.Owner))
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	defer t.keepOrRelease(r.Ino, r.Release)
 	o, st := t.findOpen(c, owner, &r)
 	if st == nfsstat.OK && o == nil {
 		st = t.checkRoom(c)
@@ -122,6 +127,31 @@ func (t *Table) Open(c *Client, r OpenRequest) (proto.StateID, nfsstat.Status) {
 	}
 	o.set(o.access|r.Access, o.deny|r.Deny)
 	return o.bump(), nfsstat.OK
+}
+
+// keepOrRelease stores release with an open file that has none yet, and otherwise calls it.
+func (t *Table) keepOrRelease(ino cfs.Ino, release func()) {
+	if f := t.files[ino]; f != nil && f.release == nil {
+		f.release = release
+	} else if release != nil {
+		release()
+	}
+}
+
+func (f *file) stopKeeping() {
+	if f.release != nil {
+		f.release()
+		f.release = nil
+	}
+}
+
+// ReleaseFiles calls the OpenRequest.Release of all open files. The server calls it last.
+func (t *Table) ReleaseFiles() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, f := range t.files {
+		f.stopKeeping()
+	}
 }
 
 // holderOf finds or adds a holder.
@@ -181,6 +211,7 @@ func (t *Table) removeOpen(o *open) {
 	}
 	if delete(h.file.holders, h.client); len(h.file.holders) == 0 {
 		delete(t.files, h.file.ino)
+		h.file.stopKeeping()
 	}
 }
 
