@@ -19,8 +19,9 @@ import (
 const addressPoll = 250 * time.Millisecond
 
 var (
-	errFenced    = errors.New("another gateway has taken the service; this one stays passive until the floating address has left and returned")
-	errNoCluster = errors.New("the standby gateway cannot reach the cluster")
+	errFenced       = errors.New("another gateway has taken the service; this one stays passive until the floating address has left and returned")
+	errSessionEnded = errors.New("the gateway's session has ended")
+	errNoCluster    = errors.New("the standby gateway cannot reach the cluster")
 )
 
 // serviceInstance is a running server that holds a service.
@@ -31,12 +32,12 @@ type serviceInstance interface {
 }
 
 // failover runs a server while this machine has a service's floating address. The arrival of the
-// address promotes the gateway, and so does a start with it. A gateway that has been fenced fails its
-// health probe, so that keepalived takes the address away and makes it a standby again.
+// address promotes the gateway, and so does a start with it. A gateway that has been fenced fails
+// its health probe, so that keepalived takes the address away and makes it a standby again.
 type failover struct {
 	hasAddress func() (bool, error)
-	// start takes the service as client.Client.TakeService does, and starts a server. It returns the
-	// session that took the service, also if the server then fails to start.
+	// start takes the service as client.Client.TakeService does, and starts a server. It returns
+	// the session that took the service, also if the server then fails to start.
 	start     func(ctx context.Context, exports exportList, from cfs.SessionID) (serviceInstance, cfs.SessionID, error)
 	inContact func() bool // of a standby
 	log       *slog.Logger
@@ -45,11 +46,12 @@ type failover struct {
 	done chan struct{}
 	// health is the probe of a promoted gateway, and nil for a standby.
 	health atomic.Pointer[func() error]
+	// closeErr is the error of the server that Close has stopped. Close reads it after done.
+	closeErr error
 
-	mu       sync.Mutex // held while a server starts, stops or reloads
-	exports  exportList
-	active   serviceInstance // or nil
-	closeErr error           // of the last server
+	mu      sync.Mutex // held while a server starts, stops or reloads
+	exports exportList
+	active  serviceInstance // or nil
 }
 
 // begin starts to follow the address, until Close.
@@ -62,12 +64,16 @@ func (f *failover) begin() {
 			f.log.Info("this machine has the floating address; taking the service")
 			promoted, demote := context.WithCancel(ctx)
 			var serving sync.WaitGroup
-			serving.Go(func() { f.serve(promoted) })
+			var err error
+			serving.Go(func() { err = f.serve(promoted) })
 			if f.awaitAddress(ctx, false) {
 				f.log.Info("the floating address has left this machine; the gateway is a standby")
 			}
 			demote()
 			serving.Wait()
+			if ctx.Err() != nil {
+				f.closeErr = err
+			}
 			f.health.Store(nil)
 		}
 	}()
@@ -88,8 +94,9 @@ func (f *failover) awaitAddress(ctx context.Context, present bool) bool {
 	return false
 }
 
-// serve holds the service until ctx ends, or until another gateway has taken it.
-func (f *failover) serve(ctx context.Context) {
+// serve holds the service until ctx ends, or until another gateway has taken it. If ctx ends while
+// a server runs, serve returns the error of its shutdown.
+func (f *failover) serve(ctx context.Context) error {
 	var last cfs.SessionID
 	for lastCause := ""; ctx.Err() == nil; {
 		s, err := f.startServer(ctx, &last)
@@ -98,15 +105,17 @@ func (f *failover) serve(ctx context.Context) {
 			f.health.Store(new(s.Healthy))
 			select {
 			case <-s.Lost():
-				// The session may only have expired. The next attempt fails if another gateway has taken over.
+				// The session may only have expired. The next attempt fails if it was fenced.
 				f.log.Warn("the gateway's session has ended; stopping the server")
+				f.health.Store(new(func() error { return errSessionEnded }))
+				_ = f.stopServer(ctx) // It logs the error.
 			case <-ctx.Done():
+				return f.stopServer(ctx)
 			}
-			f.stopServer(ctx)
 		case cfs.KindOf(err) == cfs.Conflict:
 			f.log.Error("the gateway is fenced", "err", errFenced)
 			f.health.Store(new(func() error { return errFenced }))
-			return
+			return nil
 		case ctx.Err() == nil:
 			if cause := err.Error(); cause != lastCause {
 				f.log.Warn("cannot start the NFS gateway; retrying", "err", err)
@@ -116,10 +125,11 @@ func (f *failover) serve(ctx context.Context) {
 			ctxtime.Sleep(ctx, retryInterval)
 		}
 	}
+	return nil
 }
 
-// startServer starts a server. last is the session that has held the service since the promotion, or
-// 0. Only the first attempt may fence another gateway.
+// startServer starts a server. last is the session that has held the service since the promotion,
+// or 0. Only the first attempt may fence another gateway.
 func (f *failover) startServer(ctx context.Context, last *cfs.SessionID) (serviceInstance, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
@@ -135,15 +145,17 @@ func (f *failover) startServer(ctx context.Context, last *cfs.SessionID) (servic
 	return s, err
 }
 
-func (f *failover) stopServer(ctx context.Context) {
+func (f *failover) stopServer(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), keepCloseTimeout)
 	defer cancel()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.closeErr = f.active.Close(ctx); f.closeErr != nil {
-		f.log.Warn("the NFS gateway did not stop cleanly; clients send uncommitted writes again", "err", f.closeErr)
+	err := f.active.Close(ctx)
+	if err != nil {
+		f.log.Warn("the NFS gateway did not stop cleanly; clients send uncommitted writes again", "err", err)
 	}
 	f.active = nil
+	return err
 }
 
 // SetExports implements server.
@@ -172,9 +184,6 @@ func (f *failover) Healthy() error {
 
 // Close implements server.
 func (f *failover) Close(context.Context) error {
-	f.mu.Lock()
-	f.closeErr = nil // That of an earlier demotion has been logged.
-	f.mu.Unlock()
 	f.stop()
 	<-f.done
 	return f.closeErr

@@ -84,10 +84,11 @@ func (f *Flags) checkService() error {
 	if err := cfs.CheckServiceName(f.service); err != nil {
 		return cli.Usage("--"+f.prefix+"service", "%v", err)
 	}
-	if addr, err := netip.ParseAddr(f.listen.host); err != nil || addr.IsUnspecified() {
+	addr, err := netip.ParseAddr(f.listen.host)
+	if err != nil || addr.IsUnspecified() {
 		return cli.Usage("--"+f.prefix+"service", "needs the floating IP address in --%slisten", f.prefix)
 	}
-	if f.health.host == f.listen.host {
+	if health, err := netip.ParseAddr(f.health.host); err == nil && health == addr {
 		return cli.Usage("--"+f.prefix+"health", "a standby does not have the floating address: want a port alone, or an address of this machine")
 	}
 	return nil
