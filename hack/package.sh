@@ -55,7 +55,7 @@ gzip -9n {"$share","$dev/share"}/man/man8/*
 ln -s ../bin/cfs "$common/sbin/mount.fuse.cfs"
 ln -s ../bin/cfs "$common/sbin/umount.fuse.cfs"
 install -D -m 644 -t "$share/claudefs/monitoring" deploy/monitoring/{alerts.yml,grafana.json}
-install -m 644 packaging/needrestart.conf "$share/claudefs"
+install -m 644 packaging/{keepalived,needrestart}.conf "$share/claudefs"
 install -D -m 644 -t "$common/lib/systemd/system" packaging/*.{service,timer}
 install -D -m 644 -t "$share/doc/claudefs/examples" packaging/*.toml
 packaging/manual.sh "$share/doc/claudefs"

@@ -14,7 +14,7 @@ description: |
   Contains the server, the FUSE client, the NFS and S3 gateways, the
   replication conduit, the administration commands and the benchmark tool.
 recommends: [fuse3]
-suggests: [claudefs-query, fio, restic]
+suggests: [claudefs-query, curl, fio, keepalived, restic]
 contents:
   - {src: bin/*, dst: /usr/bin/}
   - {src: ../bin/cfs, dst: /usr/sbin/mount.fuse.cfs, type: symlink}
@@ -26,6 +26,7 @@ contents:
   - {src: share/zsh/site-functions/*, dst: /usr/share/zsh/vendor-completions/, packager: deb}
   - {src: share/zsh/site-functions/*, dst: /usr/share/zsh/site-functions/, packager: rpm}
   - {src: share/claudefs/monitoring/*, dst: /usr/share/claudefs/monitoring/}
+  - {src: share/claudefs/keepalived.conf, dst: /usr/share/claudefs/keepalived.conf}
   - {src: share/doc/claudefs, dst: /usr/share/doc/claudefs, type: tree}
   - {src: share/doc/claudefs/examples/*, dst: /etc/claudefs/, type: config|noreplace}
   - {src: share/claudefs/needrestart.conf, dst: /etc/needrestart/conf.d/claudefs.conf, type: config|noreplace}
