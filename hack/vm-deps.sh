@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs what hack/vm.sh needs: an emulator and its tools from Debian, and
+# Installs what hack/vm-test.sh needs: an emulator, its tools and keepalived from Debian, and
 # Debian's kernels and NFS client tools, which are only unpacked into a cache directory and never
 # installed on this machine. Does nothing when all is there.
 # CFS_VM_KERNELS lists the kernel series. The default is the two that Debian 12 ships.
@@ -16,6 +16,8 @@ needs=(
   mkfs.ext4:e2fsprogs
   xz:xz-utils
   zstd:zstd
+  keepalived:keepalived
+  curl:curl
 )
 missing=()
 for need in "${needs[@]}"; do

@@ -5,7 +5,7 @@
 #     nvme    device tests, on the first kernel: three controllers with logical blocks of 512,
 #             4096 and 512 bytes
 #     posix   two mounts of a cluster, on every kernel
-#     nfs     the NFS client of the first kernel, against gateways on this machine
+#     nfs     the NFS client of the first kernel, against gateways on this machine, and across failovers
 # It fails if the machine cannot be started; make deps-vm installs what it needs.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -92,6 +92,7 @@ for package in ${nvme:+nvme iopath} ${posix:+test/posix} ${nfs:+test/nfs}; do
   CGO_ENABLED=0 go test -vet=off -c -ldflags='-s -w' -o "$bin/${package##*/}.test" "./$package"
 done
 [[ -z $clusters ]] || CGO_ENABLED=0 go build -ldflags='-s -w' -o "$bin/cfs" ./cmd/cfs
+[[ -z $nfs ]] || CGO_ENABLED=0 go build -ldflags='-s -w' -o "$bin/cfs-s3" ./cmd/cfs-s3
 
 # Each suite gets a fresh guest, so that it does not inherit the other's dirty pages or memory use.
 status=0
@@ -104,7 +105,7 @@ for series in ${posix:+"${kernels[@]}"}; do
 done
 if [[ -n $nfs ]]; then
   echo "== the NFS client of Linux ${kernels[0]}"
-  (cd test/nfs && CFS_NO_CONFIG=1 CLAUDEFS_TEST_BINARY=$bin/cfs "$bin/nfs.test" -test.v -test.run '^TestNFSLinuxClient$' -nfs.kernel "${kernels[0]}") |
+  (cd test/nfs && CFS_NO_CONFIG=1 CLAUDEFS_TEST_BINARY=$bin/cfs "$bin/nfs.test" -test.v -test.run '^TestNFS(LinuxClient|Keepalived)$' -nfs.kernel "${kernels[0]}") |
     grep -vE '^ *=== |--- PASS: .*/.*/' || status=$?
 fi
 exit $status
