@@ -189,8 +189,8 @@ func (f *failover) Close(context.Context) error {
 	return f.closeErr
 }
 
-// isLocalAddress reports whether an interface of this machine has an address. Binding a socket would
-// not tell, because machines with floating addresses often set ip_nonlocal_bind.
+// isLocalAddress reports whether an interface of this machine has an address. Binding a socket
+// would not tell, because machines with floating addresses often set ip_nonlocal_bind.
 func isLocalAddress(addr netip.Addr) (bool, error) {
 	local, err := net.InterfaceAddrs()
 	return slices.ContainsFunc(local, func(a net.Addr) bool {

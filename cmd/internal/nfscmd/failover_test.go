@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 var errFake = errors.New("injected error")
@@ -53,7 +54,7 @@ type failoverFixture struct {
 }
 
 func runFailover(t *testing.T, test func(*testing.T, *failoverFixture)) {
-	synctest.Test(t, func(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
 		x := &failoverFixture{t: t}
 		x.failover = &failover{
 			log: slog.New(slog.DiscardHandler), start: x.take,
