@@ -77,7 +77,8 @@ func runFailoverGuest(t *testing.T) {
 		t.Helper()
 		for name := range files {
 			var got [sha256.Size]byte
-			if g.Call(t, "Sum", name, &got); got != sha256.Sum256(want) {
+			g.Call(t, "Sum", name, &got)
+			if got != sha256.Sum256(want) {
 				t.Errorf("%s: FUSE reads other data than NFS has synced", name)
 			}
 		}
@@ -129,7 +130,8 @@ func startGatewayMachine(t *testing.T, c *cluster.Cluster, name, addr string) *g
 	ip(t, "-n %s link set lo up", name)
 	ip(t, "-n %s route add default via %s", name, harness.HostIP)
 	t.Cleanup(func() {
-		if m.kill(); t.Failed() {
+		m.kill()
+		if t.Failed() {
 			t.Logf("%s:\n%s", name, cluster.Tail(m.dir+"/log", 60))
 		}
 	})
