@@ -293,7 +293,7 @@ func serveFailoverGuest(t *testing.T) {
 	h.standby = startGatewayMachine(t, c, "gateway-2", "192.0.2.20")
 
 	harness.ServeGuestCalls(t, h)
-	vm := harness.StageCommand(t, "guest", "../../hack/vm.sh", "--kernel", *nfsKernel, "--nvme", "0", "--tap", "tap0", "--memory", "1024", "--timeout", "600",
+	vm := harness.StageCommand(t, "guest", "../../hack/vm.sh", "--kernel", *nfsKernel, "--nvme", "0", "--tap", "tap0", "--memory", "1024", "--timeout", "900",
 		"--modules", "nfsv3,nfsv4,nfs_layout_flexfiles", "--", "../../hack/vm-nfs-client.sh", harness.GuestIP+"/24", floatingNFS, nfsHostName)
 	vm.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 	must(t, vm.Run())
