@@ -34,7 +34,7 @@ var ownScopeOnly = []string{
 	"yes", "force", "release-reclaim", "after", "perf.fill.format", "dev.down.all",
 	"admin.fsck.wait", "admin.fsck.checkpoint", "admin.scrub.device", "server.token",
 	"accept-clock", "admin.replication.status.wait", "backup.restore.overwrite", "backup.restore.to",
-	"backup.restore.lost", "backup.restore.changed",
+	"backup.restore.lost", "backup.restore.changed", "admin.token.create.service",
 	"admin.replication.pair.token", "admin.replication.pair.read-only", "admin.replication.pair.replace",
 }
 
@@ -43,7 +43,7 @@ var ownScopeOnly = []string{
 // create a cluster without TLS. An entry also covers the subcommands.
 var notGlobal = []string{
 	"mount.timeout", "umount.timeout", "mount.metrics", "mount.path", "server.tls", "demo.tls",
-	"nfs.listen", "nfs.advertise", "nfs.metrics", "nfs.export", "server.export",
+	"nfs.listen", "nfs.advertise", "nfs.metrics", "nfs.export", "nfs.service", "server.export",
 	"s3.listen", "s3.advertise", "s3.metrics", "s3.export", "s3.read-only",
 	"smb.name", "smb.read-only", "admin.rw", "admin.ro", "admin.quota.user", "admin.quota.group", "quota.user", "quota.group",
 	"conduit.listen", "conduit.bind", "conduit.secret", "conduit.state-dir",
