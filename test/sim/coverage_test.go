@@ -22,6 +22,7 @@ const (
 	mappingFollowed   = "a mapping followed another mount's write"
 	readLargeFile     = "read a file of several stripes"
 	crossedGateway    = "read through one front end what another wrote"
+	gaveUpGateway     = "gave up at one gateway, and went on at another"
 	crossedGrant      = "a confined client found a file of the other site"
 	orderedAfterKill  = "found closed data before the names of a killed mount"
 	orderedSnapshot   = "found closed data before the names in a snapshot"
@@ -64,6 +65,7 @@ var rarePaths = []string{
 	mappingFollowed,
 	readLargeFile,
 	crossedGateway,
+	gaveUpGateway,
 	crossedGrant,
 	orderedAfterKill,
 	orderedSnapshot,

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -18,6 +19,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/ctxtime"
+	"github.com/claudefs/claudefs/internal/expiry"
 	"github.com/claudefs/claudefs/internal/sim/simnet"
 )
 
@@ -49,7 +51,12 @@ const gatewayAddr = "127.0.0.1:2000"
 func (s *site) newGateway() gateway {
 	h, err := s.Enrol(within(callTimeout), cfs.RoleGateway)
 	s.must(err)
-	g := gateway{mount: s.connect(h.NewClient, client.Config{NoExclusiveLeases: true}), user: simnet.New(s.Seed).Host("127.0.0.1")}
+	return s.gatewayOn(h.NewClient)
+}
+
+func (s *site) gatewayOn(start connector) gateway {
+	g := gateway{mount: s.connect(start, client.Config{NoExclusiveLeases: true}), user: simnet.New(s.Seed).Host("127.0.0.1")}
+	var err error
 	g.listener, err = g.user.Listen(gatewayAddr)
 	s.must(err)
 	return g
@@ -116,7 +123,21 @@ type document struct {
 	name     string
 	started  uint64
 	promised atomic.Uint64
-	inDoubt  sync.Map // versions whose put failed, and may take effect at any time
+	inDoubt  sync.Map // from a version whose put failed to the time until which it may take effect
+	// promisedStart has the time at which the put of each promised version began.
+	promisedStart sync.Map
+}
+
+// doubtTime is how long the put of a gateway may take effect after its client has given up: a
+// change enters the log within expiry.Timeout, and so before any change that starts later. The rest
+// is for a request that the gateway had not read yet.
+const doubtTime = expiry.Timeout + 5*time.Second
+
+// mayOverwrite reports whether a version whose put failed may have taken effect after a newer one.
+func (d *document) mayOverwrite(failed, promised uint64) bool {
+	until, ok := d.inDoubt.Load(failed)
+	start, _ := d.promisedStart.Load(promised)
+	return ok && start.(time.Time).Before(until.(time.Time))
 }
 
 // documentVersion returns the content of a version, which begins with its number.
@@ -125,14 +146,39 @@ func documentVersion(v uint64) []byte {
 }
 
 func (d *document) replace(ctx context.Context, via frontEnd, rng *rand.Rand) bool {
-	d.started++
-	err := via.put(ctx, d.name, documentVersion(d.started), rng)
-	if via.site.note(via.mount, err, "put version %d of %s", d.started, d.name); err != nil {
-		d.inDoubt.Store(d.started, true)
-		return false
+	err := d.tryReplace(ctx, via, rng)
+	via.site.note(via.mount, err, "put version %d of %s", d.started, d.name)
+	return err == nil
+}
+
+// replaceImpatiently gives up at one gateway after a short time, and then puts a newer version at
+// another. It returns the front end that has acknowledged a put.
+func (d *document) replaceImpatiently(ctx context.Context, first, second frontEnd, rng *rand.Rand) (frontEnd, bool) {
+	short, cancel := context.WithTimeout(ctx, time.Duration(1+rng.Int64N(int64(pick(rng, 10*time.Millisecond, 2*time.Second)))))
+	defer cancel()
+	err := d.tryReplace(short, first, rng)
+	if err != nil && short.Err() != nil {
+		first.site.world.Log.Info(gaveUpGateway)
+		return second, d.replace(ctx, second, rng)
 	}
-	d.promised.Store(d.started)
-	return true
+	first.site.note(first.mount, err, "put version %d of %s", d.started, d.name)
+	return first, err == nil
+}
+
+func (d *document) tryReplace(ctx context.Context, via frontEnd, rng *rand.Rand) error {
+	d.started++
+	start := time.Now()
+	err := via.put(ctx, d.name, documentVersion(d.started), rng)
+	switch {
+	case err == nil:
+		d.promisedStart.Store(d.started, start)
+		d.promised.Store(d.started)
+	case via.fileSystem == nil && cmp.Or(via.site.Level, cfs.MaxLevel) >= cfs.LevelContainment:
+		d.inDoubt.Store(d.started, time.Now().Add(doubtTime))
+	default: // The changes of a mount have no deadline, and older leaders enforce none.
+		d.inDoubt.Store(d.started, time.Now().Add(24*time.Hour))
+	}
+	return err
 }
 
 func (d *document) check(ctx context.Context, via frontEnd) bool {
@@ -145,7 +191,7 @@ func (d *document) check(ctx context.Context, via frontEnd) bool {
 	if len(data) >= 8 {
 		v = binary.LittleEndian.Uint64(data)
 	}
-	if _, late := d.inDoubt.Load(v); v < oldest && !late || !bytes.Equal(data, documentVersion(v)) {
+	if v < oldest && !d.mayOverwrite(v, oldest) || !bytes.Equal(data, documentVersion(v)) {
 		via.site.violated("%s read %d bytes of version %d of %s, want all of %d or later", via.name, len(data), v, d.name, oldest)
 	}
 	return true
@@ -171,8 +217,12 @@ func startGateways(ctx context.Context, r *run, dirName string, serve func(gatew
 	d := &document{name: dirName + "-document"}
 	d.replace(within(callTimeout), gateways[0], r.rng)
 	r.repeat(ctx, time.Second, func(ctx context.Context, rng *rand.Rand) {
-		writer := anyFrontEnd(rng)
-		replaced := d.replace(ctx, writer, rng)
+		writer, replaced := anyFrontEnd(rng), false
+		if writer == gateways[1] && rng.IntN(2) == 0 {
+			writer, replaced = d.replaceImpatiently(ctx, writer, gateways[0], rng)
+		} else {
+			replaced = d.replace(ctx, writer, rng)
+		}
 		if writer == gateways[1] && r.has("client crash") && rng.IntN(8) == 0 {
 			writer.crash(writer.machine.Kill)
 		}

@@ -85,14 +85,7 @@ func (s *site) newMountWithoutLeases() *mount {
 		return call.Forward(ctx, &q, nil)
 	})
 	s.must(err)
-	return s.mountOn(func(t testing.TB, cfg client.Config) *testcluster.Client {
-		cfg = proxy.Direct.ClientConfig(cfg)
-		cfg.Network = proxy
-		c, err := client.New(within(callTimeout), cfg)
-		s.must(err)
-		t.Cleanup(func() { s.must(c.Close(within(callTimeout))) })
-		return &testcluster.Client{Client: c, Host: proxy.Direct}
-	}, client.Config{})
+	return s.mountOn(s.through(proxy), client.Config{})
 }
 
 // A mount that is opening a file must still see each change that the file's lease holder reports.

@@ -52,6 +52,18 @@ func (s *site) newMountWith(cfg client.Config) *mount { return s.mountOn(s.NewCl
 // connector starts a client on a host.
 type connector func(testing.TB, client.Config) *testcluster.Client
 
+// through returns a connector for clients whose requests pass a proxy.
+func (s *site) through(proxy *testcluster.Proxy) connector {
+	return func(t testing.TB, cfg client.Config) *testcluster.Client {
+		cfg = proxy.Direct.ClientConfig(cfg)
+		cfg.Network = proxy
+		c, err := client.New(within(callTimeout), cfg)
+		s.must(err)
+		t.Cleanup(func() { s.must(c.Close(within(callTimeout))) })
+		return &testcluster.Client{Client: c, Host: proxy.Direct}
+	}
+}
+
 // connect returns a mount without a file system. The plan's machine sets its default windows.
 func (s *site) connect(start connector, cfg client.Config) *mount {
 	m := &mount{site: s, name: fmt.Sprint(s.name, "/client-", len(s.world.Machines())+1)}

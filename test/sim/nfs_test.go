@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/nfs"
 	"github.com/claudefs/claudefs/internal/verify/nfsclient"
 	"github.com/claudefs/claudefs/vfs"
@@ -35,12 +36,15 @@ func startNFS(ctx context.Context, r *run) func(*mount) {
 	return startGateways(ctx, r, "nfs", func(g gateway) objectStore { return serveNFS(r, g) })
 }
 
-func serveNFS(r *run, g gateway) *nfsGateway {
+func serveNFS(r *run, g gateway) *nfsGateway { return serveNFSService(r, g, nil) }
+
+// serveNFSService starts a gateway. service is one that its client has taken, or nil.
+func serveNFSService(r *run, g gateway, service *client.Service) *nfsGateway {
 	ctx := within(callTimeout)
 	key, err := g.client.GatewayKey(ctx, "nfs")
 	r.must(err)
 	server, err := nfs.Start(ctx, nfs.Config{
-		Client: g.client, Key: key, Listener: g.listener, Logger: r.world.Log.With("at", g.name),
+		Client: g.client, Service: service, Key: key, Listener: g.listener, Logger: r.world.Log.With("at", g.name),
 		Exports: []nfs.Export{{Path: "/nfs", Squash: vfs.SquashNone}},
 	})
 	r.must(err)
