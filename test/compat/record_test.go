@@ -75,6 +75,7 @@ func TestRecord(t *testing.T) {
 		exerciseSuspension(t, m)
 		exerciseDelegations(t, c, m)
 		exerciseScale(t, c)
+		exerciseGateways(t, c, a)
 		must(t, c.Stop(ctx))
 		extendCertificates(t, dir, ca)
 		editState(t, dir)
