@@ -44,7 +44,7 @@ var (
 	changeSuperseded = newAllowance("a call failed because of a conflict during its mount's absence", 2)
 
 	historyUnchecked  = newAllowance("the linearizability check timed out", 2)
-	progressUnchecked = newAllowance("an added device raised the minimum redundancy, so progress was not checked", 1)
+	progressUnchecked = newAllowance("the remaining servers were below the minimum redundancy, so progress was not checked", 1)
 	usableUnknown     = newAllowance("the second site's usable state was unknown", 5)
 	usableChanged     = newAllowance("a sync began or ended during a failed check of the second site", 10)
 	unlinkOvertook    = newAllowance("an unlink overtook closed data on a cluster that can be full", 2)

@@ -163,9 +163,14 @@ func (s *site) checkLastingFault(name string) bool {
 	if name == "client misses a server" {
 		missed = t.server.Config.NodeID
 	}
+	var err error
+	if !s.belowMinimum(missed) {
+		err = probe(writer, s.steady[1])
+	}
+	// A fault that waits for a sync may have struck only during the probe.
 	if s.belowMinimum(missed) {
 		s.allow(progressUnchecked)
-	} else if err := probe(writer, s.steady[1]); err != nil {
+	} else if err != nil {
 		s.violated("no progress during %q of %s: %v", name, t.server, err)
 	}
 	if f.degrades {
@@ -194,12 +199,12 @@ func (m *mount) checkLimits() {
 	want("an extended attribute", err, cfs.TooBig)
 }
 
-// belowMinimum reports whether writes wait by design: an added device has raised the minimum
-// redundancy above what the remaining servers can provide.
+// belowMinimum reports whether writes wait by design, because the remaining servers cannot provide
+// the minimum redundancy. An added device has raised that, or the site has kept that of level 1.
 // missed is a server that is up, but that the writer cannot reach, or 0.
 func (s *site) belowMinimum(missed cfs.NodeID) bool {
 	status, err := s.Admin.Status(within(callTimeout))
-	if err != nil || len(status.Devices) <= len(s.Servers)*s.Options.Devices {
+	if err != nil || len(status.Devices) <= len(s.Servers)*s.Options.Devices && s.Level != cfs.LevelBase {
 		return false
 	}
 	if blocked := status.Layout.Current == ""; blocked || missed == 0 {
