@@ -237,6 +237,13 @@ func (w *commit) finish(res []cfs.Result, err error) {
 // one command. Its requests bypass the queue, which may be waiting for this commit.
 func (w *commit) examine(err error) ([]cfs.Result, error) {
 	n, c := w.n, w.n.c
+	if cfs.KindOf(err) == cfs.TooBig && len(w.chunks) > 0 && !w.empties {
+		var res []cfs.Result
+		if res, err = w.sendInParts(); err == nil {
+			return res, nil
+		}
+		// The refusal of a part needs the same checks: the file may have been deleted meanwhile.
+	}
 	switch cfs.KindOf(err) {
 	case cfs.Conflict: // Another client has appended.
 		a, err := c.query(c.ctx, &cfs.Query{Kind: cfs.QueryGetAttr, Ino: n.ino, Session: w.Session.ID})
@@ -246,22 +253,23 @@ func (w *commit) examine(err error) ([]cfs.Result, error) {
 		n.observe(a.Attr)
 	case cfs.NoLease:
 		n.checkDeleted(c.ctx)
-	case cfs.TooBig:
-		if len(w.chunks) == 0 || w.empties {
-			break
-		}
-		send := func(ops ...cfs.Op) ([]cfs.Result, error) {
-			c.stats.commits.Add(1)
-			res, _, err := c.execute(c.ctx, w.newCommand(), w.Session, cfs.Cred{}, ops)
-			return res, err
-		}
-		res, err := commitSplit(w.Ops[0], send)
-		if err != nil || len(w.Ops) == 1 {
-			return res, err
-		}
-		return send(w.Ops[1:]...)
 	}
 	return nil, err
+}
+
+// sendInParts sends a commit whose OpWrite replaces too many extents for one command.
+func (w *commit) sendInParts() ([]cfs.Result, error) {
+	c := w.n.c
+	send := func(ops ...cfs.Op) ([]cfs.Result, error) {
+		c.stats.commits.Add(1)
+		res, _, err := c.execute(c.ctx, w.newCommand(), w.Session, cfs.Cred{}, ops)
+		return res, err
+	}
+	res, err := commitSplit(w.Ops[0], send)
+	if err != nil || len(w.Ops) == 1 {
+		return res, err
+	}
+	return send(w.Ops[1:]...)
 }
 
 // commitSplit sends an OpWrite, in parts if it replaces too many extents for one command.

@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -9,7 +10,9 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
 
 // The writes and attribute changes of a new file are committed together, when the lease is
@@ -245,6 +248,52 @@ func testCommitOfUnlinkedFileIsNotAnError(t *testing.T) {
 		t.Errorf("a loss is reported: %v", err)
 	}
 	testkit.Eventually(t, "the inode to be evicted", func() bool { return client.TrackedInodes(c) == 0 })
+}
+
+// The same holds for a commit in parts, if a part is refused before the unlink's reply arrives.
+func TestSplitCommitOfUnlinkedFileIsNotAnError(t *testing.T) {
+	inBubble(t, testSplitCommitOfUnlinkedFileIsNotAnError)
+}
+
+func testSplitCommitOfUnlinkedFileIsNotAnError(t *testing.T) {
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, writeBehind)
+	ctx := withTimeout(t, time.Minute)
+	f := create(t, c, "f")
+	const extents = fsm.MaxReplaced + 1
+	for i := range uint64(extents) {
+		write(t, f, []byte("x"), 2*i)
+	}
+	must(t, f.Sync(ctx))
+
+	splitting, signalSplit := newGate(t)
+	unlinked, signalUnlink := newGate(t)
+	var commits atomic.Int32
+	cl.beforeCommand.set(func(cmd *cfs.Command) {
+		if cmd.Ops[0].Kind == cfs.OpWrite && commits.Add(1) == 2 { // The first was too big.
+			signalSplit()
+			<-unlinked
+		}
+	})
+	cl.afterCommand.set(func(cmd *cfs.Command) (dropReply bool) {
+		if len(cmd.Ops) > 0 && cmd.Ops[0].Kind == cfs.OpUnlink {
+			signalUnlink()
+			time.Sleep(100 * time.Millisecond)
+		}
+		return false
+	})
+	write(t, f, randomBytes(1, 2*extents), 0)
+	must(t, f.Close(ctx))
+	select {
+	case <-splitting:
+	case <-ctx.Done():
+		t.Fatal("the commit was not split")
+	}
+	must(t, c.Unlink(ctx, me, cfs.RootIno, "f"))
+	must(t, c.SyncAll(ctx))
+	if err := c.Losses().Check(loss.CallerOf(ctx), loss.SyncFS, 0); err != nil {
+		t.Errorf("a loss is recorded, which would fail the writer's next create: %v", err)
+	}
 }
 
 // A write after a chmod determines the ctime, even if both are committed together.
