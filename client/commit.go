@@ -30,6 +30,9 @@ type commit struct {
 	returnsLease bool
 	baseGen      uint64            // of the attributes that it was built from
 	change       *metacache.Change // set if it is in the queue
+
+	expiring *expiringCommit // nil unless it can be withdrawn
+	split    bool            // it is sent in parts
 }
 
 // newCommand returns a command that sends the commit outside the queue.
@@ -145,20 +148,24 @@ func (n *inode) queueLocked(w *commit) {
 			return
 		}
 	}
-	expiring := w.expiringLocked()
+	w.expiring = w.expiringLocked()
 	c.wg.Go(func() {
 		ctx, end := c.conn.BeginTrace(optrace.Commit, n.ino)
-		c.stats.commits.Add(1)
-		var res []cfs.Result
-		var err error
-		if expiring != nil {
-			res, err = expiring.execute(ctx)
-		} else {
-			res, _, err = c.execute(ctx, w.newCommand(), w.Session, cfs.Cred{}, w.Ops)
-		}
+		res, err := w.send(ctx, w.Ops)
 		end(err)
 		w.finish(res, err)
 	})
+}
+
+// send executes the commit's operations, or a part of them, outside the queue.
+func (w *commit) send(ctx context.Context, ops []cfs.Op) ([]cfs.Result, error) {
+	c := w.n.c
+	c.stats.commits.Add(1)
+	if w.expiring != nil {
+		return w.expiring.execute(ctx, ops)
+	}
+	res, _, err := c.execute(ctx, w.newCommand(), w.Session, cfs.Cred{}, ops)
+	return res, err
 }
 
 // expediteLocked tells the queue that a caller waits for the inode's commit.
@@ -259,12 +266,8 @@ func (w *commit) examine(err error) ([]cfs.Result, error) {
 
 // sendInParts sends a commit whose OpWrite replaces too many extents for one command.
 func (w *commit) sendInParts() ([]cfs.Result, error) {
-	c := w.n.c
-	send := func(ops ...cfs.Op) ([]cfs.Result, error) {
-		c.stats.commits.Add(1)
-		res, _, err := c.execute(c.ctx, w.newCommand(), w.Session, cfs.Cred{}, ops)
-		return res, err
-	}
+	w.split = true
+	send := func(ops ...cfs.Op) ([]cfs.Result, error) { return w.send(w.n.c.ctx, ops) }
 	res, err := commitSplit(w.Ops[0], send)
 	if err != nil || len(w.Ops) == 1 {
 		return res, err
@@ -356,7 +359,10 @@ func (n *inode) chunksDoneLocked(chunks []*chunk, err error) {
 		n.c.sessions.InlineFull.Store(true)
 		n.putAgainLocked(live)
 	case kind == cfs.Expired:
-		n.dropExpiredLocked(live)
+		// Others may have overwritten the committed parts, and so freed their stripes.
+		if kept := n.dropExpiredLocked(live); n.commit.split {
+			n.putAgainLocked(kept)
+		}
 	case kind == cfs.Conflict:
 		for _, k := range live {
 			k.move(n.attr.Size)

@@ -128,8 +128,9 @@ func (e *expiringCommit) Check() error {
 	return e.commit.Check()
 }
 
-// execute sends the commit. It returns cfs.Expired if that has not taken effect, and never will.
-func (e *expiringCommit) execute(traced context.Context) ([]cfs.Result, error) {
+// execute sends operations of the commit. It returns cfs.Expired if they have not taken effect, and
+// never will.
+func (e *expiringCommit) execute(traced context.Context, ops []cfs.Op) ([]cfs.Result, error) {
 	c := e.n.c
 	ctx, cancel := context.WithDeadline(expiry.Settle(expiry.Enforce(traced), c.ctx), e.deadline)
 	defer cancel()
@@ -138,7 +139,7 @@ func (e *expiringCommit) execute(traced context.Context) ([]cfs.Result, error) {
 	}
 	k := e.newCommand()
 	k.Guard = e
-	if err := c.beginCommand(ctx, k, e.Session, cfs.Cred{}, e.Ops); err != nil {
+	if err := c.beginCommand(ctx, k, e.Session, cfs.Cred{}, ops); err != nil {
 		if ctx.Err() != nil && c.ctx.Err() == nil {
 			err = errWriteExpired
 		}
@@ -151,13 +152,17 @@ func (e *expiringCommit) execute(traced context.Context) ([]cfs.Result, error) {
 	return res, err
 }
 
-// dropExpiredLocked removes the chunks of abandoned requests after their commit was withdrawn.
-func (n *inode) dropExpiredLocked(chunks []*chunk) {
+// dropExpiredLocked removes the chunks of abandoned requests after their commit was withdrawn, and
+// returns the others.
+func (n *inode) dropExpiredLocked(chunks []*chunk) (kept []*chunk) {
 	now := time.Now()
 	for _, k := range chunks {
-		if r := k.request; r != nil && (r.isAbandoned(n.c) || !now.Before(r.deadline)) {
+		if r := k.request; r != nil && (r.dropped || r.isAbandoned(n.c) || !now.Before(r.deadline)) {
 			r.dropped = true
+		} else {
+			kept = append(kept, k)
 		}
 	}
 	n.removeChunksLocked(func(k *chunk) bool { return k.request != nil && k.request.dropped }, nil)
+	return kept
 }
