@@ -246,6 +246,7 @@ const accessTable = `
 	query lookupfold        --CGASWR
 	query leaserange        --CGASWR
 	query retain            --CGASWR
+	query servicerecords    ---GAS--
 	query snapshots         --CGASWR
 	query feed              ----AS--
 	query stripes           ----AS--
@@ -283,6 +284,7 @@ const accessTable = `
 	op grant_inos           --CGASWR
 	op acquire              --CGASWR
 	op acquire_file         --CGASWR
+	op service              ---GAS--
 	op swap                 ----AS--
 	op relocate             ----AS--
 	op set_consumer         ----AS--
