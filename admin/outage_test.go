@@ -31,6 +31,8 @@ func TestRebuildOfARackWaitsForADrain(t *testing.T) {
 		}
 		c := testcluster.New(t, testcluster.Options{World: w, Servers: 3, Devices: 3, DeviceBytes: 48 << 20, Configure: func(cfg *node.Config) {
 			cfg.FailureDomain, cfg.OutAfter = fmt.Sprint("rack-", cfg.NodeID), 5*time.Second
+			// A job does not count as waiting while the restriper could repair one of its groups.
+			cfg.RestripeBytesPerSecond, cfg.RestripeAge = 16<<20, 3*time.Second
 		}})
 		await := func(ok func(*admin.Status) bool) *admin.Status {
 			t.Helper()
