@@ -84,7 +84,7 @@ type victim struct {
 // other client's exclusive lease, which the cluster grants to none while this one has d's. A file
 // with other names needs this client's lease.
 func (wb *writeBehind) lockVictim(d, n *inode, s *session.Session, i cfs.Ino) (l victim, ok bool) {
-	if !d.mayQueueLocked(s) {
+	if !d.mayQueueLocked(s) || d.c.keeps.has(i) { // Only holdTarget holds a kept file.
 		return l, false
 	}
 	if n == nil {

@@ -33,7 +33,8 @@ func testAbandonedWriteInPartsIsWithdrawn(t *testing.T) {
 	defer hangUp()
 	var commits atomic.Int32
 	cl.beforeCommand.set(func(cmd *cfs.Command) {
-		if len(cmd.Ops) > 0 && cmd.Ops[0].Kind == cfs.OpWrite && commits.Add(1) >= 2 { // The first was too big.
+		if len(cmd.Ops) > 0 && cmd.Ops[0].Kind == cfs.OpWrite && commits.Add(1) >= 2 {
+			// The first was too big, so this is a part.
 			hangUp()
 			time.Sleep(time.Second)
 		}

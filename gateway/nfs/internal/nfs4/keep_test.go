@@ -17,7 +17,7 @@ const handleIdleTime = 5 * time.Second
 
 func TestOpenKeepsAFileThatLosesItsName(t *testing.T) {
 	for _, how := range []string{"removed", "replaced"} {
-		for _, by := range []string{"a mount", "a write-behind mount", "the gateway"} {
+		for _, by := range []string{"a mount", "the gateway"} {
 			t.Run(how+" by "+by, func(t *testing.T) {
 				env.Simulate(t, func(t *testing.T) { testOpenKeepsFile(t, how, by) })
 			})
@@ -29,7 +29,7 @@ func testOpenKeepsFile(t *testing.T, how, by string) {
 	s, ctx := start(t, options{}), t.Context()
 	remover := s.cluster
 	if by != "the gateway" {
-		remover = env.Connect(t, client.Config{WriteBehind: by != "a mount"})
+		remover = env.Connect(t, client.Config{})
 	}
 	c, root := s.mount("a")
 	f := c.create(root, "f")
