@@ -150,14 +150,21 @@ func (p *Permissions) withACL(xattrs map[string][]byte) map[string][]byte {
 	return all
 }
 
+// SetOwner gives a file from CreateTemp the owner and group of p, as PublishAs does. Their quotas
+// then apply to its writes.
+func (f *File) SetOwner(ctx context.Context, p *Permissions) error {
+	a, err := f.file.Attr(ctx)
+	if err == nil && (a.UID != p.UID || a.GID != p.GID) {
+		_, err = f.fs.c.SetAttr(ctx, cfs.Cred{Enforce: true}, f.ino, cfs.SetUID|cfs.SetGID, cfs.Attr{UID: p.UID, GID: p.GID})
+	}
+	return err
+}
+
 // setPermissions makes the changes of PublishAs that cred may not make, and returns the options for
 // the others.
 func (f *File) setPermissions(ctx context.Context, cred cfs.Cred, opts PublishOptions, p *Permissions) (PublishOptions, error) {
 	c, root := f.fs.c, cfs.Cred{Enforce: true}
-	a, err := f.file.Attr(ctx)
-	if err == nil && (a.UID != p.UID || a.GID != p.GID) {
-		_, err = c.SetAttr(ctx, root, f.ino, cfs.SetUID|cfs.SetGID, cfs.Attr{UID: p.UID, GID: p.GID})
-	}
+	err := f.SetOwner(ctx, p)
 	xattrs := p.withACL(opts.Xattrs)
 	if err != nil || p.settableBy(cred) {
 		opts.Xattrs = xattrs

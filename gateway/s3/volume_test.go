@@ -215,3 +215,34 @@ func TestCompletionObeysUserQuotaOfInnerVolume(t *testing.T) {
 		wantCode(t, errOf(user.CompleteMultipartUpload(ctx, u.completion(u.part(user, 1, noise(1, 600<<10))))), want)
 	}
 }
+
+// A replacement keeps the old file's owner and group, so their quotas apply, whoever writes it.
+func TestOverwriteObeysTheQuotasOfTheOldFile(t *testing.T) {
+	for name, quota := range map[string]cfs.OwnerQuota{"user": {Kind: cfs.OwnerUser, ID: 7}, "group": {Kind: cfs.OwnerGroup, ID: 20}} {
+		t.Run(name, func(t *testing.T) {
+			g, ctx, b := start(t, Config{}), t.Context(), "bucket"
+			colleague, dir := g.as(8, 8, 20), g.server.cfg.Root+"/"+b
+			g.mkdirAll(b)
+			g.chmod(b, 0, 0, 0o777)
+			value(g.admin.CreateVolume(ctx, dir, cfs.Quota{}, admin.Options{}))
+			quota.Quota.Bytes = 1 << 20
+			must(t, g.admin.SetOwnerQuota(ctx, dir, quota, admin.Options{Wait: true}))
+			for _, key := range []string{"fits", "exceeds"} {
+				g.writeFile(b+"/"+key, "old")
+				g.chmod(b+"/"+key, 7, 20, 0o660)
+			}
+			data := noise(1, 600<<10)
+			colleague.put(b, "fits", data)
+			colleague.put(b, "fits", data) // Only growth counts.
+
+			wantCode(t, errOf(colleague.tryPut(b, "exceeds", data)), "QuotaExceeded")
+			wantCode(t, errOf(colleague.tryPut(b, "exceeds", noise(2, 2<<20))), "QuotaExceeded")
+			wantCode(t, errOf(colleague.CopyObject(ctx, &awss3.CopyObjectInput{Bucket: &b, Key: new("exceeds"), CopySource: new(b + "/fits")})), "QuotaExceeded")
+			upload := colleague.startUpload(b, "exceeds")
+			wantCode(t, errOf(upload.tryPart(colleague, 1, data)), "QuotaExceeded")
+			if a := value(g.stat(b + "/fits")); a.UID != 7 || a.GID != 20 || g.get(b, "exceeds") != "old" {
+				t.Errorf("the replaced file belongs to %d:%d, or a refused write has taken effect", a.UID, a.GID)
+			}
+		})
+	}
+}

@@ -121,16 +121,30 @@ func (d destination) createFile(ctx context.Context, sizeBytes uint64) (f *draft
 		}
 		return vanished(err)
 	})
-	if err != nil || !f.HasQuota(ctx) {
-		return f, err
+	if err != nil {
+		return nil, err
 	}
 	old, err := path.Attr(ctx)
+	if err == nil && old.IsRegular() && b.FS.HasQuota(ctx, old.Ino) {
+		err = d.takeOwner(ctx, f, old)
+	}
 	if err != nil && !keyspace.IsMissing(err) {
 		return nil, cmp.Or(err, f.Close(ctx))
 	}
-	f.credit = min(creditFor(&old), credit(sizeBytes))
-	f.credit.apply(f.File, sizeBytes)
+	if f.HasQuota(ctx) {
+		f.credit = min(creditFor(&old), credit(sizeBytes))
+		f.credit.apply(f.File, sizeBytes)
+	}
 	return f, nil
+}
+
+// takeOwner gives a draft the owner and group that it will have once it has replaced old. Otherwise
+// its data would be checked against the caller's quotas, and then be charged to others.
+func (d destination) takeOwner(ctx context.Context, f *draft, old cfs.Attr) (err error) {
+	if f.permissions, err = d.bucket.ReplacementPermissions(ctx, d.key, old, d.private); err != nil {
+		return err
+	}
+	return f.SetOwner(ctx, f.permissions)
 }
 
 // publish makes a draft the object with the destination's key.

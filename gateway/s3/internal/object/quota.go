@@ -68,14 +68,21 @@ func completing(ctx context.Context, b *keyspace.Bucket, key string, parts int) 
 	return client.WithInodeExemption(ctx), nil
 }
 
-// futureOwner returns the owner that a new object of the caller would have.
+// futureOwner returns the owner that an object would have if the caller wrote it now.
 func futureOwner(ctx context.Context, b *keyspace.Bucket, key string) uploads.Owner {
 	o := uploads.Owner{UID: b.Cred.UID, GID: b.Cred.GID}
-	// After an error the group may be wrong. The completion then checks the right one's quota.
-	if path, err := b.Walk(ctx, key); err == nil {
-		if dir, err := b.FS.GetAttr(ctx, path.Dir()); err == nil && dir.Mode&cfs.ModeSetgid != 0 {
-			o.GID = dir.GID
+	// After an error the result may be wrong. The completion then checks the right quotas.
+	path, err := b.Walk(ctx, key)
+	if err != nil {
+		return o
+	}
+	if old, err := path.Attr(ctx); err == nil && old.IsRegular() {
+		if p, err := b.ReplacementPermissions(ctx, key, old, false); err == nil {
+			return uploads.Owner{UID: p.UID, GID: p.GID}
 		}
+	}
+	if dir, err := b.FS.GetAttr(ctx, path.Dir()); err == nil && dir.Mode&cfs.ModeSetgid != 0 {
+		o.GID = dir.GID
 	}
 	return o
 }
