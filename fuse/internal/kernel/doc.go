@@ -23,6 +23,9 @@
 //
 // Concurrent small READs of one queue move to its batchLoop, which fetches them together.
 //
+// The queues share one threadBudget. Once that is spent, a queue grows by entries without a thread
+// (see overflow).
+//
 // Lock waits could occupy all threads, so goroutines serve them, and the thread registers another
 // entry for the unlock. The kernel never takes an entry back. A thread with several entries passes
 // every request to a goroutine, so that a request in one entry never waits for that in another.

@@ -23,8 +23,8 @@ const (
 	// defaultPageLimit is the default of pageLimitSysctl, and the fixed limit of older kernels.
 	defaultPageLimit = 256
 
-	// maxDepth bounds the requests that one queue serves at a time, each in its own thread.
-	// Further requests wait in the kernel.
+	// maxDepth bounds the requests that one queue serves at a time. Further requests wait in the
+	// kernel.
 	maxDepth = 64
 	// referenceCPUs is the size of the machine whose queue depth every larger machine must match.
 	referenceCPUs = 2

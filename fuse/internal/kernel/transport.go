@@ -63,7 +63,7 @@ func Start(cfg Config, fs FileSystem) (Transport, error) {
 		cfg.Logger.Info("the largest appends are atomic only from page-aligned buffers", "why", err)
 	}
 	if !cfg.ForceDev {
-		u := &uring{cfg: cfg, fs: fs, fd: -1}
+		u := newURing(cfg, fs)
 		err := EnableURing()
 		if err == nil {
 			err = attach(u, cfg)

@@ -36,6 +36,7 @@ type uring struct {
 	depth        int
 	payloadBytes int // of an entry
 	queues       []*uringQueue
+	budget       threadBudget
 
 	// Each initial thread sends to ready twice: after it has its ring, and after it has its entry.
 	ready    chan error
@@ -53,6 +54,12 @@ type uring struct {
 	// reads has the interrupt channels of the Reads that are blocking, by their unique numbers.
 	reads map[uint64]chan struct{}
 	ended bool // interruptAll has been called
+}
+
+func newURing(cfg Config, fs FileSystem) *uring {
+	u := &uring{cfg: cfg, fs: fs, fd: -1}
+	u.budget.shared.Store(sharedThreads)
+	return u
 }
 
 func (u *uring) start(mount func() (int, error)) error {
@@ -73,8 +80,8 @@ func (u *uring) start(mount func() (int, error)) error {
 	u.batcher, _ = u.fs.(ReadBatcher)
 	for id := range cpus {
 		q := &uringQueue{u: u, id: id}
-		q.batch.q, q.batch.done = q, make(chan struct{})
-		if q.payloads, err = mapPayloads(u.depth * u.payloadBytes); err != nil {
+		q.batch.q, q.batch.done, q.overflow.q = q, make(chan struct{}), q
+		if q.payloads, err = mapPayloads(u.depth, u.payloadBytes); err != nil {
 			u.free()
 			return fmt.Errorf("%w: %w", ErrNoURing, err)
 		}
@@ -82,7 +89,7 @@ func (u *uring) start(mount func() (int, error)) error {
 	}
 	for _, q := range u.queues {
 		for range initialThreads {
-			q.addThread(true)
+			q.grow(true)
 		}
 	}
 	if err = u.awaitThreads(); err == nil {
@@ -152,6 +159,9 @@ func (u *uring) free() {
 				_ = unix.Munmap(e.mem)
 			}
 		}
+		for _, e := range q.overflow.entries {
+			_ = unix.Munmap(e.mem)
+		}
 		_ = unix.Munmap(q.payloads)
 	}
 }
@@ -206,6 +216,11 @@ func (u *uring) handleAsync(in [][]byte, head, payload []byte) int {
 	delete(u.async, unique)
 	u.mu.Unlock()
 	return n
+}
+
+// serveEntry is handleAsync for the request in an entry.
+func (u *uring) serveEntry(e *uringEntry) {
+	e.replyBytes = u.handleAsync(e.in[:], e.head[:outHeaderBytes], e.payload)
 }
 
 // finishRead finishes an entry's Read, and lets an INTERRUPT find it while it blocks.

@@ -48,12 +48,13 @@ const (
 type uringQueue struct {
 	u        *uring
 	id       int
-	busy     atomic.Int32 // threads whose entry has a request
-	size     atomic.Int32 // len(threads)
+	busy     atomic.Int32 // threads and overflow entries that have a request
+	size     atomic.Int32 // len(threads) plus overflow.wanted
 	payloads []byte       // the first payload buffer of each thread
 
 	smallReads atomic.Int32 // READs of up to maxBatchedRead bytes in progress
 	batch      batchLoop
+	overflow   overflow
 
 	mu      sync.Mutex
 	threads []*uringThread
@@ -73,7 +74,7 @@ type uringThread struct {
 
 // uringEntry holds a request, and then its reply.
 type uringEntry struct {
-	thread        *uringThread
+	thread        *uringThread // nil for an overflow entry
 	tag           uint32
 	mem           []byte
 	head, payload []byte // in mem, except that a thread's first payload is in uringQueue.payloads
@@ -93,30 +94,42 @@ type uringEntry struct {
 // mapAnonymous maps n bytes, which take no memory until they are used.
 func mapAnonymous(n int) ([]byte, error) {
 	mem, err := unix.Mmap(-1, 0, n, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_NORESERVE)
+	if err == nil {
+		// If huge pages are always on, a 4 KiB reply would otherwise take 2 MiB.
+		_ = unix.Madvise(mem, unix.MADV_NOHUGEPAGE) // It fails if the kernel has none.
+	}
 	return mem, os.NewSyscallError("mmap", err)
 }
 
-// mapPayloads maps the payload buffers of a queue. They are adjacent so that they can share huge
-// pages, which make the kernel's page-by-page copy cheaper.
-func mapPayloads(n int) ([]byte, error) {
+// mapPayloads maps the payload buffers of a queue's threads. Those of the reserved threads share
+// huge pages, which make the kernel's page-by-page copy cheaper.
+func mapPayloads(depth, payloadBytes int) ([]byte, error) {
 	// The kernel aligns a mapping to huge pages only if its size is a multiple of them.
-	mem, err := mapAnonymous(roundUp(n, hugePageBytes))
+	mem, err := mapAnonymous(roundUp(depth*payloadBytes, hugePageBytes))
 	if err == nil && os.Getpagesize() == 4<<10 { // Other huge pages take 32 MiB or more.
-		_ = unix.Madvise(mem[:n], unix.MADV_HUGEPAGE) // only a hint
+		huge := min(depth*payloadBytes, roundUp(reservedThreads*payloadBytes, hugePageBytes))
+		_ = unix.Madvise(mem[:huge], unix.MADV_HUGEPAGE) // only a hint
 	}
 	return mem, err
 }
 
-// addThread starts another thread, unless the queue is at its depth.
-func (q *uringQueue) addThread(initial bool) {
+// grow adds an entry, unless the queue is at its depth. The entry gets its own thread if the
+// mount's budget allows that.
+func (q *uringQueue) grow(initial bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.threads) < q.u.depth {
-		t := &uringThread{q: q, index: len(q.threads), initial: initial}
-		q.threads = append(q.threads, t)
-		q.size.Add(1)
-		q.u.threads.Go(t.run)
+	if int(q.size.Load()) >= q.u.depth {
+		return
 	}
+	q.size.Add(1)
+	if !q.u.budget.take(len(q.threads)) {
+		q.overflow.wanted.Add(1)
+		q.batch.post(growTag)
+		return
+	}
+	t := &uringThread{q: q, index: len(q.threads), initial: initial}
+	q.threads = append(q.threads, t)
+	q.u.threads.Go(t.run)
 }
 
 func (t *uringThread) run() {
@@ -175,28 +188,51 @@ func (u *uring) kickWithOpenFile() {
 	}
 }
 
-// register adds an entry and submits it to the kernel.
-func (t *uringThread) register() error {
-	payloadAt, size, ownBytes := os.Getpagesize(), t.q.u.payloadBytes, 0
-	if len(t.entries) > 0 {
-		ownBytes = size
+// kickForLock is kick for an entry that replaces one with a lock request for the node.
+func (q *uringQueue) kickForLock(node uint64) {
+	if err := q.u.kick(node); err != nil {
+		q.u.cfg.Logger.Warn("cannot wake a FUSE queue: pending requests may be delayed", "queue", q.id, "err", err)
 	}
-	mem, err := mapAnonymous(payloadAt + ownBytes)
+}
+
+// newEntry maps an entry. If payload is nil, it also maps a payload buffer of payloadBytes.
+func newEntry(tag uint32, payload []byte, payloadBytes int) (*uringEntry, error) {
+	payloadAt := os.Getpagesize()
+	mem, err := mapAnonymous(payloadAt + payloadBytes - len(payload))
 	if err != nil {
-		return err
+		return nil, err
 	}
-	e := &uringEntry{thread: t, tag: uint32(len(t.entries)), mem: mem, head: mem[:headBytes], payload: mem[payloadAt:]}
-	if ownBytes == 0 {
-		e.payload = t.q.payloads[t.index*size:][:size:size]
+	if payload == nil {
+		payload = mem[payloadAt:]
 	}
+	e := &uringEntry{tag: tag, mem: mem, head: mem[:headBytes], payload: payload}
 	for i, part := range [][]byte{e.head, e.payload} {
 		e.vec[i].Base = &part[0]
 		e.vec[i].SetLen(len(part))
 	}
-	t.entries = append(t.entries, e)
+	return e, nil
+}
+
+// register adds an entry and submits it to the kernel.
+func (t *uringThread) register() error {
+	var payload []byte
+	size := t.q.u.payloadBytes
+	if len(t.entries) == 0 {
+		payload = t.q.payloads[t.index*size:][:size:size]
+	}
+	e, err := newEntry(uint32(len(t.entries)), payload, size)
+	if err != nil {
+		return err
+	}
+	e.thread, t.entries = t, append(t.entries, e)
 	t.live++
-	t.q.submit(t.loop, &iopath.FileCommand{Tag: e.tag, Op: cmdRegister, Vec: e.vec[:]}, 0)
+	t.q.register(t.loop, e)
 	return nil
+}
+
+// register submits a new entry to the kernel.
+func (q *uringQueue) register(ring *iopath.Loop, e *uringEntry) {
+	q.submit(ring, &iopath.FileCommand{Tag: e.tag, Op: cmdRegister, Vec: e.vec[:]}, 0)
 }
 
 // submit fills in struct fuse_uring_cmd_req and submits c.
@@ -212,11 +248,7 @@ func (t *uringThread) Answered(tag uint32, res int32) {
 	switch {
 	case res != 0:
 		t.entryCanceled(unix.Errno(-res))
-	case !e.parse():
-		e.replyBytes = putError(e.head, e.unique, unix.EIO)
-		t.reply(e)
-	case e.op == opNotifyReply: // from kick
-		e.replyBytes = putError(e.head, e.unique, 0)
+	case e.answerInternally():
 		t.reply(e)
 	case e.op == opSetLkw || t.live-t.async > 1:
 		t.serveAsync(e)
@@ -229,7 +261,7 @@ func (t *uringThread) Answered(tag uint32, res int32) {
 	default:
 		q.markBusy()
 		t.loop.SetRoaming(e.isLargeReadAhead())
-		if q.u.batcher != nil && e.isSmallRead() {
+		if e.isSmallRead() {
 			t.serveSmallRead(e)
 			return
 		}
@@ -263,7 +295,7 @@ func (t *uringThread) serveSmallRead(e *uringEntry) {
 
 // beginRead sets e.read if the request is a small READ that the file system can begin.
 func (q *uringQueue) beginRead(e *uringEntry) bool {
-	if e.isSmallRead() {
+	if q.u.batcher != nil && e.isSmallRead() {
 		in := e.readIn()
 		e.read = q.u.batcher.BeginRead(in, e.payload[:in.Size])
 	}
@@ -291,24 +323,29 @@ func (t *uringThread) takeBack() {
 // while the kernel has no entry. See kick.
 func (q *uringQueue) markBusy() {
 	if q.busy.Add(1)+1 >= q.size.Load() {
-		q.addThread(false)
+		q.grow(false)
 	}
 }
 
 // entryCanceled stops the thread after its last entry.
 func (t *uringThread) entryCanceled(errno unix.Errno) {
-	if errno != unix.ENOTCONN && errno != unix.ECONNABORTED && errno != unix.ECANCELED {
-		t.q.u.cfg.Logger.Error("the kernel rejected a FUSE queue entry", "queue", t.q.id, "err", errno)
-	}
+	t.q.logCanceled(errno)
 	if t.live--; t.live == 0 {
 		t.loop.Stop()
+	}
+}
+
+// logCanceled logs why the kernel has canceled an entry, unless the connection has ended.
+func (q *uringQueue) logCanceled(errno unix.Errno) {
+	if errno != unix.ENOTCONN && errno != unix.ECONNABORTED && errno != unix.ECANCELED {
+		q.u.cfg.Logger.Error("the kernel rejected a FUSE queue entry", "queue", q.id, "err", errno)
 	}
 }
 
 // serveAsync serves a request in a goroutine. If the thread has no free entry left, it registers
 // another, so that an unlock always finds one. That takes only address space until it is used.
 func (t *uringThread) serveAsync(e *uringEntry) {
-	u, log, node := t.q.u, t.q.u.cfg.Logger, binary.LittleEndian.Uint64(e.head[nodeAt:])
+	log, node := t.q.u.cfg.Logger, binary.LittleEndian.Uint64(e.head[nodeAt:])
 	if t.startWorker(e); t.async < t.live {
 		return
 	}
@@ -317,9 +354,7 @@ func (t *uringThread) serveAsync(e *uringEntry) {
 		return
 	}
 	t.loop.Flush()
-	if err := u.kick(node); err != nil {
-		log.Warn("cannot wake a FUSE queue: pending requests may be delayed", "queue", t.q.id, "err", err)
-	}
+	t.q.kickForLock(node)
 }
 
 // startWorker starts the goroutine that serves an entry's request.
@@ -327,7 +362,7 @@ func (t *uringThread) startWorker(e *uringEntry) {
 	u := t.q.u
 	t.async++
 	u.workers.Go(func() {
-		e.replyBytes = u.handleAsync(e.in[:], e.head[:outHeaderBytes], e.payload)
+		u.serveEntry(e)
 		if err := t.loop.Post(e.tag); err != nil {
 			u.cfg.Logger.Error("cannot reply to a FUSE request", "queue", t.q.id, "err", err)
 		}
@@ -358,6 +393,20 @@ func (e *uringEntry) parse() bool {
 		return false
 	}
 	e.in = [3][]byte{e.head[:inHeaderBytes], e.head[opHeaderAt : opHeaderAt+own], e.payload[:size]}
+	return true
+}
+
+// answerInternally parses the entry's request. If that is invalid or comes from kick, it puts the
+// reply into the entry and returns true.
+func (e *uringEntry) answerInternally() bool {
+	switch {
+	case !e.parse():
+		e.replyBytes = putError(e.head, e.unique, unix.EIO)
+	case e.op == opNotifyReply:
+		e.replyBytes = putError(e.head, e.unique, 0)
+	default:
+		return false
+	}
 	return true
 }
 
