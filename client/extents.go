@@ -128,7 +128,7 @@ func (c *Client) askExtents(ctx context.Context, i cfs.Ino, off uint64, open, wr
 }
 
 // keepAhead caches the files that were opened ahead, and prefetches up to left bytes of their
-// stripes.
+// stripes, except for files with a local copy.
 func (c *Client) keepAhead(a *cfs.Answer, g metacache.Grant, left uint64) {
 	var wanted []cfs.Extent
 	for k := range a.Ahead {
@@ -139,7 +139,7 @@ func (c *Client) keepAhead(a *cfs.Answer, g metacache.Grant, left uint64) {
 			o.Extents = []cfs.Extent{} // there are none, and that is known
 		}
 		c.cache.PutOpen(o.Attr.Ino, metacache.Open{Gen: o.Attr.Gen, Extents: o.Extents, Grant: g})
-		if o.Attr.Size <= left {
+		if o.Attr.Size <= left && !c.frontEnd.hasCopy(&o.Attr) {
 			wanted = append(wanted, o.Extents...)
 			left = left - o.Attr.Size + inlineOf(o.Extents)
 		}

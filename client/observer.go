@@ -71,6 +71,8 @@ func (c *Client) MayCache() bool { return c.cfg.CacheTTL > 0 }
 type frontEnd struct {
 	*core
 	observer atomic.Pointer[Observer] // nil if there is none
+	// localCopies is the argument of SetLocalCopies, or nil.
+	localCopies atomic.Pointer[func(*cfs.Attr) bool]
 }
 
 // invalidate calls forget, and waits at most ForgetTimeout, because the observer may be waiting for
