@@ -2,20 +2,27 @@ package filecache
 
 import "hash/crc32"
 
-// checksum is the CRC-32C of a file. A CRC is linear, so the parts can be added in any order.
+// checksum is the CRC-32C of a file or a block. A CRC is linear, so the parts can be added in
+// any order.
 type checksum uint32
 
-// add adds a part that is followed by restBytes in the file. Each byte must be added exactly once.
+func sumOf(p []byte) checksum { return checksum(crc32.Checksum(p, crc32.MakeTable(crc32.Castagnoli))) }
+
+// add adds a part that is followed by restBytes more. Each byte must be added exactly once.
 func (c *checksum) add(part []byte, restBytes uint64) {
-	crc := crc32.Checksum(part, crc32.MakeTable(crc32.Castagnoli))
-	// Each following byte multiplies the part's CRC by x^8.
-	for power := uint32(1 << (31 - 8)); restBytes > 0; restBytes >>= 1 {
-		if restBytes&1 != 0 {
-			crc = multiply(crc, power)
+	*c ^= checksum(multiply(shiftFactor(restBytes), uint32(sumOf(part))))
+}
+
+// shiftFactor returns what n following bytes multiply a part's CRC by, which is x^8 for each.
+func shiftFactor(n uint64) uint32 {
+	factor := uint32(1 << 31)
+	for power := uint32(1 << (31 - 8)); n > 0; n >>= 1 {
+		if n&1 != 0 {
+			factor = multiply(factor, power)
 		}
 		power = multiply(power, power)
 	}
-	*c ^= checksum(crc)
+	return factor
 }
 
 // multiply multiplies two polynomials modulo the CRC's. The top bit is the coefficient of x^0.

@@ -1,5 +1,5 @@
-// Package filecache keeps whole files of one cluster in a directory of this machine, for whoever reads
-// them there: the kernel, for a front end that lets it (passthrough).
+// Package filecache keeps whole files of one cluster in a directory of this machine, where the kernel reads
+// them (passthrough) or [Cache.ReadAt] does.
 //
 //	filecache.go  Cache: the directory, what it holds, how much
 //	key.go        which version of which file a name stands for
@@ -7,6 +7,7 @@
 //	writequeue.go its background writes; buffers.go their memory; partfile.go their system calls
 //	ranges.go     the byte ranges that a partial file has
 //	file.go       how one is used, and when that ends
+//	read.go       checked reads; blocksums.go the checksums of their blocks
 //	write.go      files that are written here first
 //	verify.go     checks of a copy from an earlier mount or generation; checksum.go its CRC
 //	disk.go       timeouts for a disk that stalls

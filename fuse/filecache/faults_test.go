@@ -25,6 +25,7 @@ func TestChecksumOfOverlappingStores(t *testing.T) {
 	for _, i := range rand.New(rand.NewPCG(1, 2)).Perm(len(data)/7001 + 1) {
 		check(t, w.Store(data[i*7001:min((i+1+i%4)*7001+9, len(data))], uint64(i*7001)))
 	}
+	check(t, w.Sync())
 	if want := crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli)); uint32(w.e.label.sum) != want {
 		t.Errorf("checksum %x, want %x", w.e.label.sum, want)
 	}

@@ -67,6 +67,8 @@ type Cache struct {
 	max   int
 	stats stats
 
+	sumBlockBytes uint64 // what each of entry.sums covers
+
 	disk      *disk
 	buffers   *bufferPool
 	writers   chan struct{}
@@ -96,6 +98,9 @@ type entry struct {
 
 	verified  bool
 	verifying chan struct{} // non-nil during Verify
+	// sums has the checksum of each block, for ReadAt. It is nil until this Cache has filled or
+	// verified the file, and its elements never change.
+	sums []checksum
 }
 
 // Open opens the cache in cfg.Dir, which stays locked until Close. cfs.WrongCluster for a directory of
@@ -123,7 +128,7 @@ func Open(cfg Config) (*Cache, error) {
 		dir: filepath.Join(cfg.Dir, filesDir), lock: lock, log: cfg.Logger, limit: cfg.SizeBytes, max: cfg.MaxFiles,
 		files: map[cfs.Ino]*entry{}, used: list.New(), filling: map[cfs.Ino]bool{},
 		disk: newDisk(cfg.Logger), verifiers: make(chan struct{}, maxVerifiers),
-		buffers: buffers, writers: make(chan struct{}, maxWriters),
+		buffers: buffers, writers: make(chan struct{}, maxWriters), sumBlockBytes: sumBlockBytes(cfg.SizeBytes),
 	}
 	if err := c.load(); err != nil {
 		return nil, errors.Join(cfs.E(op, cfs.KindOf(err), err), lock.Close())

@@ -29,6 +29,7 @@ type Fill struct {
 
 	have     ranges // written or queued
 	seen     ranges // have, and the bytes that Offer has skipped
+	sums     blockSums
 	progress Progress
 	next     uint64 // the offset of the next Write
 
@@ -65,6 +66,7 @@ func (c *Cache) create(k Key, reserveBytes int64) (*Fill, error) {
 		return nil, cfs.E(fillOp, cfs.KindOf(err), err)
 	}
 	w := &Fill{c: c, e: e, f: &partFile{File: f}, progress: Progress{MissingBytes: k.SizeBytes}}
+	w.sums = newBlockSums(c.sumBlockBytes, k.SizeBytes)
 	w.queue = writeQueue{pool: c.buffers, writers: c.writers, write: w.writeAt, copied: w.noteStored}
 	return w, nil
 }
@@ -223,7 +225,7 @@ func (w *Fill) noteStored(p []byte, off uint64) {
 	s := span{off, off + uint64(len(p))}
 	w.noteSeen(s)
 	for gap := range w.have.gaps(s) {
-		w.e.label.sum.add(p[gap.start-off:gap.end-off], w.e.key.SizeBytes-gap.end)
+		w.sums.add(p[gap.start-off:gap.end-off], gap.start)
 		added := gap.end - gap.start
 		w.progress.StoredBytes += added
 		w.progress.MissingBytes -= added
@@ -267,6 +269,7 @@ func (w *Fill) Sync() error {
 	if err := w.queue.flush(); err != nil {
 		return err
 	}
+	w.finishSums() // Commit may be called with locks held.
 	// Waiting in steps distinguishes a slow disk from a stalled one.
 	fd := int(w.f.Fd())
 	var err error
@@ -285,11 +288,19 @@ func (w *Fill) Sync() error {
 	return nil
 }
 
+// finishSums computes the checksums of a complete file, once.
+func (w *Fill) finishSums() {
+	if w.e.sums == nil {
+		w.e.sums, w.e.label.sum = w.sums.finish()
+	}
+}
+
 // Commit makes the file one of the cache. After Sync, it does not wait for the disk.
 func (w *Fill) Commit() error {
 	if err := w.queue.flush(); err != nil {
 		return errors.Join(err, w.Abort())
 	}
+	w.finishSums()
 	c, path := w.c, w.c.path(w.e)
 	err := c.disk.cleanup(w.f.Close)
 	if err == nil {

@@ -23,6 +23,12 @@ func KeyOf(a *cfs.Attr) Key {
 	return Key{Ino: a.Ino, Gen: a.ContentVersion(), BornNS: a.BtimeNS, WrittenNS: a.MtimeNS, SizeBytes: a.Size}
 }
 
+// SameContent reports whether two keys differ at most in the generation, which a commit raises.
+func (k Key) SameContent(other Key) bool {
+	k.Gen = other.Gen
+	return k == other
+}
+
 // keyFields is how many numbers a name has.
 const keyFields = 5
 

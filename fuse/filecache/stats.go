@@ -8,7 +8,7 @@ import (
 
 // stats are the counters of a Cache.
 type stats struct {
-	filled, filledBytes, skippedBytes, evicted, noSpace atomic.Uint64
+	filled, filledBytes, skippedBytes, evicted, noSpace, readBytes, damaged atomic.Uint64
 }
 
 // Stats are figures of a Cache.
@@ -23,6 +23,10 @@ type Stats struct {
 	PendingBytes int64
 	// SkippedBytes is the data that [Fill.Offer] has skipped since Open.
 	SkippedBytes uint64
+	// ReadBytes is the data that [Cache.ReadAt] has returned since Open.
+	ReadBytes uint64
+	// Damaged is the number of copies that were unreadable or failed a checksum since Open.
+	Damaged uint64
 }
 
 // Stats are the figures of now.
@@ -34,6 +38,7 @@ func (c *Cache) Stats() Stats {
 		Filled: c.stats.filled.Load(), FilledBytes: c.stats.filledBytes.Load(),
 		Evicted: c.stats.evicted.Load(), NoSpace: c.stats.noSpace.Load(),
 		PendingBytes: c.buffers.usedBytes(), SkippedBytes: c.stats.skippedBytes.Load(),
+		ReadBytes: c.stats.readBytes.Load(), Damaged: c.stats.damaged.Load(),
 	}
 }
 
@@ -52,6 +57,8 @@ func (c *Cache) Register(reg prometheus.Registerer) {
 	counter("filled_total", "Files fetched into the cache directory.", func(s Stats) float64 { return float64(s.Filled) })
 	counter("filled_bytes_total", "Bytes fetched into the cache directory.", func(s Stats) float64 { return float64(s.FilledBytes) })
 	counter("skipped_bytes_total", "Bytes read but not stored because the cache's disk was too slow.", func(s Stats) float64 { return float64(s.SkippedBytes) })
+	counter("read_bytes_total", "Bytes that the daemon has read from the cache directory.", func(s Stats) float64 { return float64(s.ReadBytes) })
+	counter("damaged_total", "Files discarded because they were unreadable or failed a checksum.", func(s Stats) float64 { return float64(s.Damaged) })
 	counter("evicted_total", "Files evicted to free space.", func(s Stats) float64 { return float64(s.Evicted) })
 	counter("no_space_total", "Times that the local file system was full.", func(s Stats) float64 { return float64(s.NoSpace) })
 }

@@ -31,46 +31,48 @@ func (c *Cache) Verify(k Key) <-chan struct{} {
 
 func (c *Cache) verify(e *entry, k Key) {
 	c.verifiers <- struct{}{}
-	err := c.compareChecksum(e, k.SizeBytes)
+	sums, err := c.compareChecksum(e, k.SizeBytes)
 	<-c.verifiers
 	c.mu.Lock()
 	defer close(e.verifying)
 	defer c.unlock()
-	e.verified, e.verifying = err == nil, nil
-	if err != nil && e.named && !c.closed && !errors.Is(err, errStalled) {
-		c.log.Warn("discarding a damaged file of the cache directory", "ino", uint64(k.Ino), "err", err)
-		c.unnameLocked(e)
+	e.verified, e.verifying, e.sums = err == nil, nil, sums
+	if err != nil {
+		c.discardLocked(e, err)
 	}
 }
 
-func (c *Cache) compareChecksum(e *entry, sizeBytes uint64) (err error) {
+// compareChecksum reads a whole copy. If that matches the checksum in its name, the checksums of
+// its blocks are those of the cluster's data too, and it returns them.
+func (c *Cache) compareChecksum(e *entry, sizeBytes uint64) (blocks []checksum, err error) {
 	f, err := c.open(c.path(e))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer func() { err = errors.Join(err, c.disk.cleanup(f.Close)) }()
-	var sum checksum
+	sums := newBlockSums(c.sumBlockBytes, sizeBytes)
 	buf := make([]byte, min(sizeBytes, verifyBytes))
 	for off := uint64(0); off < sizeBytes; off += verifyBytes {
 		c.mu.Lock()
 		wanted := e.named && !c.closed
 		c.mu.Unlock()
 		if !wanted {
-			return cfs.Closed
+			return nil, cfs.Closed
 		}
 		part := buf[:min(verifyBytes, sizeBytes-off)]
 		if err := c.disk.do(deviceTimeout, func() error {
 			_, err := f.ReadAt(part, int64(off))
 			return err
 		}); err != nil {
-			return err
+			return nil, err
 		}
-		sum.add(part, sizeBytes-off-uint64(len(part)))
+		sums.add(part, off)
 	}
-	if sum != e.label.sum {
-		return errors.New("checksum mismatch")
+	blocks, whole := sums.finish()
+	if whole != e.label.sum {
+		return nil, errors.New("checksum mismatch")
 	}
-	return nil
+	return blocks, nil
 }
 
 // Revalidate makes the copy of an earlier generation the copy of k, if the content is the same. If
@@ -84,8 +86,7 @@ func (c *Cache) Revalidate(k Key, fingerprint func() uint64) {
 	if !older {
 		return
 	}
-	stored := e.label.key
-	if stored.Gen = k.Gen; stored != k || fingerprint() != e.label.fingerprint {
+	if !e.label.key.SameContent(k) || fingerprint() != e.label.fingerprint {
 		return
 	}
 	c.mu.Lock()
