@@ -88,11 +88,9 @@ type tmpfiles interface {
 // file is one open file. Read is short only at the end; neither Read nor Write
 // keeps p after it returns.
 type file interface {
-	Read(ctx context.Context, p []byte, off uint64) (int, error)
-	Write(ctx context.Context, p []byte, off uint64) (int, error)
+	passthrough.File
 	Flush(ctx context.Context) error
 	Sync(ctx context.Context) error
-	Close(ctx context.Context) error
 	Allocate(ctx context.Context, mode uint32, off, n uint64) error
 	Seek(ctx context.Context, off uint64, whence int) (uint64, error)
 }

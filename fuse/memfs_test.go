@@ -675,6 +675,12 @@ func (f *memFile) Read(ctx context.Context, p []byte, off uint64) (int, error) {
 	return len(p), nil
 }
 
+func (f *memFile) Committed(context.Context) (cfs.Attr, bool, error) {
+	f.m.mu.Lock()
+	defer f.m.mu.Unlock()
+	return f.n.attr, true, nil
+}
+
 func (f *memFile) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 	if err := f.m.enter(ctx, "write", f.n.attr.Ino); err != nil {
 		return 0, err

@@ -211,6 +211,9 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 	if cfg.Cache != nil {
 		s.fs.pass = s.fs.newPassthrough(cfg.Cache, cfg.WritePassthrough)
 	}
+	if cache := cfg.Cache; cache != nil && cfg.Client != nil {
+		cfg.Client.SetLocalCopies(func(a *cfs.Attr) bool { return !cache.Stalled() && cache.Has(filecache.KeyOf(a)) })
+	}
 	return s, nil
 }
 

@@ -42,8 +42,6 @@ func (fs *fileSystem) controlCache(r *request, cmd cachectl.Command, in *gofuse.
 	switch {
 	case fs.pass == nil:
 		return cachectl.Reply{State: cachectl.NoCache}, nil
-	case !fs.pass.Start():
-		return cachectl.Reply{State: cachectl.Disabled}, nil
 	case in.Flags&ioctlDir != 0:
 		return fs.pass.Usage(), nil
 	}
@@ -92,11 +90,11 @@ func (fs *fileSystem) controlMount(r *request, cmd mountctl.Command, arg, out []
 	if fs.uring {
 		info.Flags |= mountctl.UsesURing
 	}
-	if fs.pass != nil {
+	if fs.pass.Start() {
 		info.Flags |= mountctl.PinsFiles
-		if fs.pass.Writes() {
-			info.Flags |= mountctl.PassesWrites
-		}
+	}
+	if fs.pass.Writes() {
+		info.Flags |= mountctl.PassesWrites
 	}
 	info.Encode(out)
 	return nil

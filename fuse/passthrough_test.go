@@ -387,10 +387,14 @@ func TestPassthroughWaitsForCachedHandles(t *testing.T) {
 	check(t, err)
 	defer f.Close()
 	b.fetch("f")
-	before := b.count(passthrough.PagesInUse)
+	check(t, unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
+	before, reads := b.count(passthrough.PagesInUse), b.m.count("read")
 	got, err := os.ReadFile(b.path("f"))
 	check(t, err)
 	b.want("with the pages in use", got, want)
+	if got := b.m.count("read") - reads; got != 0 || b.cache.Stats().ReadBytes < passBytes {
+		t.Errorf("%d reads from the cluster, and %d bytes from the copy", got, b.cache.Stats().ReadBytes)
+	}
 	if b.count(passthrough.PagesInUse) != before+1 {
 		t.Error("the mode of the inode did not keep it")
 	}

@@ -7,13 +7,10 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/cachectl"
 	"github.com/claudefs/claudefs/internal/units"
 )
 
@@ -32,9 +29,7 @@ func (d *demo) passthrough(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if reason := d.whyNoPassthrough(); reason != "" {
-		d.out.result("no second pass, because passthrough is unavailable: %s", reason)
-	} else if err := d.readPass(ctx, "second pass, after dropping the file's pages", big); err != nil {
+	if err := d.readPass(ctx, "second pass, after dropping the file's pages", big); err != nil {
 		return err
 	}
 	for _, line := range breakdown {
@@ -47,29 +42,6 @@ func (d *demo) passthrough(ctx context.Context) error {
 func (d *demo) mountWith(ctx context.Context, args ...string) error {
 	d.mount.Args = args
 	return d.remount(ctx)
-}
-
-// whyNoPassthrough returns the reason why the mount does not use its cache directory, or "".
-func (d *demo) whyNoPassthrough() string {
-	root, err := os.Open(d.point)
-	if err != nil {
-		return err.Error()
-	}
-	defer root.Close()
-	if reply, err := cachectl.Do(root, cachectl.Status); err != nil {
-		return err.Error()
-	} else if reply.State != cachectl.Disabled {
-		return ""
-	}
-	return passthroughWarning(cluster.Tail(d.mount.LogPath(), 20))
-}
-
-// passthroughWarning extracts the reason for disabling passthrough from a mount's log.
-func passthroughWarning(log string) string {
-	if m := regexp.MustCompile(`passthrough is unavailable.*err="?([^"\n]+)`).FindStringSubmatch(log); m != nil {
-		return m[1]
-	}
-	return "the mount has disabled it"
 }
 
 // readPass verifies a file and prints what that cost the mount.

@@ -10,13 +10,6 @@ import (
 	"github.com/claudefs/claudefs/internal/latency"
 )
 
-func TestPassthroughWarning(t *testing.T) {
-	const log = `level=WARN msg="passthrough is unavailable: the cache directory is disabled" err="requires Linux 6.9"` + "\nmore\n"
-	if got := passthroughWarning(log); got != "requires Linux 6.9" {
-		t.Errorf("got %q", got)
-	}
-}
-
 func TestBreakdownNamesMissingProbes(t *testing.T) {
 	h := new(latency.Histogram)
 	h.Record(time.Millisecond, 3)

@@ -149,8 +149,8 @@ func (c *cacheFiles) addMount(path string, info fs.FileInfo) error {
 	case cachectl.NoCache:
 		return errors.New("the mount has no cache directory: mount it with --cache-dir")
 	case cachectl.Disabled:
-		return errors.New("the mount cannot use its cache directory: that needs Linux 6.9, a mount by root, " +
-			"and a directory that is not on overlayfs or FUSE")
+		return errors.New("the mount's daemon is too old to use a cache directory without passthrough: " +
+			"mount again with this version")
 	}
 	return explainCacheError(err)
 }

@@ -12,7 +12,7 @@ import (
 
 func (f *mountFlags) addCache(fl *pflag.FlagSet) {
 	f.CacheSize = filecache.DefaultSizeBytes
-	fl.StringVar(&f.CacheDir, "cache-dir", "", "local directory that caches whole files for kernel passthrough reads (default: none)")
+	fl.StringVar(&f.CacheDir, "cache-dir", "", "local directory that caches whole files for later reads (default: none)")
 	fl.Var(&f.CacheSize, "cache-size", "maximum size of the cache directory")
 	fl.BoolVar(&f.WritePassthrough, "write-passthrough", false, "write new and truncated files to the cache directory, and upload them at fsync and close")
 }

@@ -303,6 +303,10 @@ mounts -o noatime --cache-dir $dir/cache --log-file $dir/log
 grep -c 'passthrough is unavailable' $dir/log
 findmnt -n -o SOURCE,FSTYPE,OPTIONS --mountpoint $point
 as sh -c "echo mine >$point/open/f; cat $point/open/f"
+as sh -c "head -c 100000 /dev/zero >$point/open/big; sync $point/open/big"
+as $bin/cfs umount $point
+mounts -o noatime --cache-dir $dir/cache --log-file $dir/log
+as $bin/cfs cache warm $point/open/big | grep -c 'fetched 1 file'
 fails ls $point
 as $bin/cfs umount $point
 as ls -A $point
@@ -318,7 +322,7 @@ echo done
 `
 	got := strings.ReplaceAll(inNamespaces(t, script, filepath.Dir(testkit.Install(t, "cfs")), s.addr, mountDir(t)), s.addr, "ADDR")
 	sameLines(t, got, []string{
-		"1", "ADDR:/ fuse.cfs rw,nosuid,nodev,noatime,*user_id=65534,group_id=65534,default_permissions*", "mine",
+		"1", "ADDR:/ fuse.cfs rw,nosuid,nodev,noatime,*user_id=65534,group_id=65534,default_permissions*", "mine", "1",
 		"status *", "*Permission denied*",
 		"status 1", "*options suid and dev*require root",
 		"status 1", "*options suid and dev*require root",

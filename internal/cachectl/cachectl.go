@@ -45,7 +45,7 @@ const (
 	Small                 // the file is too small to gain from the cache
 	TooLarge              // the file is larger than the cache
 	NoCache               // the mount has no cache directory
-	Disabled              // the mount cannot use passthrough
+	Disabled              // an older daemon cannot use its cache directory without passthrough
 )
 
 // String returns the state's name in the output of "cfs cache".

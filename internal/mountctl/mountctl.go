@@ -51,8 +51,8 @@ func (c Command) Valid() bool {
 // Size returns the size of the command's argument. The encoders need a buffer of that size.
 func (c Command) Size() int { return int(c >> 16 & 0x3fff) }
 
-// PinsFiles is the flag of a mount that has a cache directory. A file that is open there may not
-// show other clients' writes.
+// PinsFiles is the flag of a mount that has a cache directory with passthrough. A file that is open
+// there may not show other clients' writes.
 const PinsFiles = 1
 
 // Flags for "cfs doctor". A daemon of 0.2.0 sets none of them.

@@ -51,7 +51,7 @@ func (m *Manager) status(a *cfs.Attr) cachectl.Reply {
 		reply.State = cachectl.TooLarge
 	case m.cfg.Cache.Has(key):
 		reply.State, reply.CachedBytes = cachectl.Cached, a.Size
-	case f != nil && f.progress.StoredBytes > 0 && sameContent(f.opened, key):
+	case f != nil && f.progress.StoredBytes > 0 && f.opened.SameContent(key):
 		reply.State, reply.CachedBytes = cachectl.Partial, f.progress.StoredBytes
 	}
 	return reply

@@ -1,5 +1,6 @@
-// Package passthrough lets the kernel read and write files in the cache directory (package
-// filecache) without requests. It needs Linux 6.9 and root.
+// Package passthrough serves a mount's files from the cache directory (package filecache). With
+// Linux 6.9 and root, the kernel reads and writes them there without requests. A handle that is not
+// passed through sends READs, and the daemon answers them from a copy of the current version.
 //
 // A mount has one [Manager], and each open file a [Handle]. The FUSE handlers call Manager.Open to
 // choose the I/O mode, and send their reads and changes through the Handle. Without a cache

@@ -19,7 +19,8 @@ const (
 	// maxBackgroundFills of them, which leaves the rest to "cfs cache warm".
 	maxFetches         = 8
 	maxBackgroundFills = 2
-	// maxFills limits the partial files. Each takes a descriptor and at most 32 KiB of memory.
+	// maxFills limits the partial files. Each takes a descriptor and about 100 KiB of memory
+	// at most, besides the checksums of its data.
 	maxFills = 1024
 	// maxFillSyncs limits the threads that wait for the cache disk.
 	maxFillSyncs = 16
@@ -90,7 +91,7 @@ func (m *Manager) joinFill(a *cfs.Attr) *fill {
 			}
 		}
 		f := n.fill
-		if f.state == fillSyncing || !f.abandoned && sameContent(f.opened, key) {
+		if f.state == fillSyncing || !f.abandoned && f.opened.SameContent(key) {
 			f.users++
 			n.mu.Unlock()
 			return f
@@ -98,12 +99,6 @@ func (m *Manager) joinFill(a *cfs.Attr) *fill {
 		n.mu.Unlock()
 		f.abort(errFillChanged)
 	}
-}
-
-// sameContent reports whether two keys differ at most in the generation, which a commit raises.
-func sameContent(a, b filecache.Key) bool {
-	a.Gen = b.Gen
-	return a == b
 }
 
 // unmodifiedLocked reports whether this mount has had no writer since n.changes had this value.
@@ -146,7 +141,7 @@ func (f *fill) createLocked() error {
 	if err != nil {
 		return err
 	}
-	if f.key = filecache.KeyOf(&a); !sameContent(f.key, f.opened) {
+	if f.key = filecache.KeyOf(&a); !f.key.SameContent(f.opened) {
 		return errFillChanged
 	}
 	if !m.fills.TryAcquire(1) {

@@ -74,8 +74,13 @@ func (h *Handle) countPinHandle(by int) {
 	h.pin.progress.Notify()
 }
 
-// UsesCache reports whether a READ involves a file in the cache directory.
-func (h *Handle) UsesCache() bool { return h.pin != nil || h.fill.Load() != nil }
+// UsesCache reports whether a READ may involve a file in the cache directory.
+func (h *Handle) UsesCache() bool { return h.pin != nil || h.fill.Load() != nil || h.mayReadCopy() }
+
+// mayReadCopy reports whether the cache has some version of an unpinned handle's file.
+func (h *Handle) mayReadCopy() bool {
+	return h.inode != nil && h.pin == nil && h.m.cfg.Cache.HasInode(h.inode.ino)
+}
 
 // BackingID returns the backing file's ID for the reply to OPEN, or 0.
 func (h *Handle) BackingID() int32 {
@@ -101,8 +106,15 @@ func (h *Handle) EndRelease() {
 	h.m.leave(h.use, h)
 }
 
-// Read reads from f, the handle's file, and copies the data to the cache if a fill is in progress.
+// Read reads from the cache if that has the current version of f, the handle's file. Otherwise it
+// reads from f, and copies the data to the cache if a fill is in progress.
 func (h *Handle) Read(r Request, f File, buf []byte, off uint64) (int, error) {
+	if h.mayReadCopy() {
+		n, ok, err := h.readCopy(r, f, buf, off)
+		if ok || err != nil {
+			return n, err
+		}
+	}
 	fill := h.fill.Load()
 	if fill == nil {
 		return f.Read(r, buf, off)
@@ -115,6 +127,26 @@ func (h *Handle) Read(r Request, f File, buf []byte, off uint64) (int, error) {
 		fill.store(buf[:n], off)
 	}
 	return n, err
+}
+
+// readCopy reads from the cache. ok is false if the data must come from the cluster.
+//
+// The version is checked for each read, not at the open, so the handle sees every change that a
+// handle without a cache would. A change after the check is concurrent with the read.
+func (h *Handle) readCopy(r Request, f File, buf []byte, off uint64) (n int, ok bool, err error) {
+	cache := h.m.cfg.Cache
+	if cache.Stalled() {
+		return 0, false, nil
+	}
+	a, ok, err := f.Committed(r)
+	if !ok {
+		return 0, false, err
+	}
+	n, ok = cache.ReadAt(filecache.KeyOf(&a), buf, off)
+	if !ok && cache.Stalled() {
+		r.Progress() // The wait for the cache's disk must not use up the timeout.
+	}
+	return n, ok, nil
 }
 
 // Write writes to f, and to the backing file if there is one. appending is set if f has O_APPEND.

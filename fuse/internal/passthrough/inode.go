@@ -154,6 +154,11 @@ func (m *Manager) enterWriter(ino cfs.Ino, flags uint32) (use, error) {
 	return u, nil
 }
 
+// caches reports whether a file with the attributes a belongs in the cache directory.
+func (m *Manager) caches(a *cfs.Attr) bool {
+	return a.Size >= m.cfg.MinFileBytes && m.cfg.Cache.Fits(a.Size)
+}
+
 // eligible returns Passed if a file with the attributes a may be pinned, or else the reason.
 func (m *Manager) eligible(a *cfs.Attr) Outcome {
 	switch {
@@ -173,7 +178,7 @@ func (m *Manager) openReader(r Request, h *Handle, ino cfs.Ino) error {
 	m.awaitCopy(r, ino)
 	var a cfs.Attr
 	h.use, a = m.enterReader(r, ino, h.flags)
-	if c := m.cfg.Cache; h.mode == kernel.IOCached && m.eligible(&a) == Passed && c.Fits(a.Size) && !c.Has(filecache.KeyOf(&a)) {
+	if h.pin == nil && m.caches(&a) && !m.cfg.Cache.Has(filecache.KeyOf(&a)) {
 		h.fill.Store(m.joinFill(&a))
 	}
 	return m.checkProgram(r, h)
@@ -189,7 +194,7 @@ func (m *Manager) enterReader(r Request, ino cfs.Ino, flags uint32) (use, cfs.At
 	a, err := m.cfg.Files.GetAttr(r, ino)
 	if err != nil {
 		a = cfs.Attr{}
-	} else if m.eligible(&a) == Passed {
+	} else if m.caches(&a) {
 		m.revalidate(r, &a)
 		m.awaitVerified(r, &a)
 	}

@@ -26,10 +26,11 @@ import (
 // pinShare limits the pins to this fraction of the process's file descriptors.
 const pinShare = 4
 
-// File is a file that is open in the client.
+// File is a file that is open in the client. See the methods of client.File.
 type File interface {
 	Read(ctx context.Context, p []byte, off uint64) (int, error)
 	Write(ctx context.Context, p []byte, off uint64) (int, error)
+	Committed(ctx context.Context) (cfs.Attr, bool, error)
 	Close(ctx context.Context) error
 }
 
@@ -192,10 +193,14 @@ func (m *Manager) probe() {
 	case errors.Is(err, syscall.EPERM), errors.Is(err, syscall.ENOTTY):
 		err = fmt.Errorf("passthrough requires Linux 6.9 or later, and root: %w", err)
 	case errors.Is(err, syscall.ELOOP):
-		err = fmt.Errorf("the cache directory must not be on a stacked file system such as overlayfs or FUSE: %w", err)
+		err = fmt.Errorf("the cache directory is on a stacked file system such as overlayfs or FUSE: %w", err)
 	}
-	if err != nil {
-		m.cfg.Logger.Warn("passthrough is unavailable: the cache directory is disabled", "err", err)
+	switch {
+	case err == nil:
+	case m.cfg.Writes:
+		m.cfg.Logger.Warn("passthrough is unavailable: the daemon reads the cache directory, and writes to the cluster", "err", err)
+	default:
+		m.cfg.Logger.Info("passthrough is unavailable: the daemon reads the cache directory", "err", err)
 	}
 	m.enabled.Store(err == nil)
 }

@@ -106,14 +106,14 @@ func (m *Manager) openDeadline(r Request) (context.Context, context.CancelFunc) 
 	return context.WithDeadline(r, start.Add(limit))
 }
 
-// awaitCopy delays an open for reading if that lets it be passed through: the file is cached or
-// about to be, and all other handles have just been closed.
+// awaitCopy delays an open for reading if that lets it use a copy that is about to be complete, or
+// be passed through. All other handles must have just been closed.
 func (m *Manager) awaitCopy(r Request, ino cfs.Ino) {
 	n := m.inodes.acquire(ino)
 	defer m.inodes.release(n)
 	n.mu.Lock()
 	f := n.fill
-	worthwhile := f != nil && f.nearlyDoneLocked() || n.cached > 0 && m.cfg.Cache.HasInode(ino)
+	worthwhile := f != nil && f.nearlyDoneLocked() || n.cached > 0 && m.canPin() && m.cfg.Cache.HasInode(ino)
 	n.mu.Unlock()
 	if !worthwhile || m.cfg.Cache.Stalled() {
 		return

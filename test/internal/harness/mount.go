@@ -67,7 +67,7 @@ func CachingMount(t *testing.T, c *cluster.Cluster, name string, args ...string)
 }
 
 // passthroughUnsupported matches the log messages that justify a skip.
-var passthroughUnsupported = regexp.MustCompile(`passthrough requires Linux 6\.9|the cache directory must not be on a stacked file system`)
+var passthroughUnsupported = regexp.MustCompile(`passthrough requires Linux 6\.9|the cache directory is on a stacked file system`)
 
 // PassthroughMount mounts with read and write passthrough, and checks that it is in effect.
 func PassthroughMount(t *testing.T, c *cluster.Cluster, name string, args ...string) *cluster.Mount {

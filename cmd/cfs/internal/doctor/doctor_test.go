@@ -87,15 +87,18 @@ func TestMountChecks(t *testing.T) {
 		{func(m *mount, h *host) { m.flags &^= mountctl.UsesURing; h.fuseURing = "" }, "fuse-io-uring=off", "6.14"},
 		{func(m *mount, _ *host) { m.flags &^= mountctl.PassesWrites }, "write-passthrough=off", "--write-passthrough"},
 		{func(m *mount, _ *host) { m.cache.State = cachectl.NoCache }, noPassthrough, "--cache-dir DIR"},
-		{func(m *mount, _ *host) { m.cache.State = cachectl.Disabled }, noPassthrough, "overlayfs"},
-		{func(m *mount, h *host) { m.cache.State, h.fuseOffers = cachectl.Disabled, 0 }, noPassthrough, "6.9"},
+		{func(m *mount, h *host) { m.cache.State, h.fuseOffers = cachectl.NoCache, 0 }, noPassthrough, "also works without"},
+		{func(m *mount, _ *host) { m.cache.State = cachectl.Disabled }, noPassthrough, "this version"},
+		{func(m *mount, _ *host) { m.flags &^= mountctl.PinsFiles }, noPassthrough, "overlayfs"},
+		{func(m *mount, h *host) { m.flags &^= mountctl.PinsFiles; h.fuseOffers = 0 }, noPassthrough, "6.9"},
 		{func(m *mount, _ *host) { m.flags = mountctl.PinsFiles }, "fuse-io-uring=unknown write-passthrough=unknown", "too old"},
 		{func(m *mount, _ *host) { m.flags, m.cache = 0, nil }, "fuse-io-uring=unknown passthrough=unknown write-passthrough=unknown", "too old"},
 		{func(m *mount, _ *host) { m.readAhead = "128" }, "readahead=off", "echo"},
 		{func(m *mount, _ *host) { m.readAhead = "" }, "readahead=unknown", "/sys"},
 	} {
 		h := fastHost()
-		m := mount{flags: mountctl.ReportsFastPaths | mountctl.UsesURing | mountctl.PassesWrites, cache: &cachectl.Reply{}, readAhead: "8192"}
+		const flags = mountctl.PinsFiles | mountctl.ReportsFastPaths | mountctl.UsesURing | mountctl.PassesWrites
+		m := mount{flags: flags, cache: &cachectl.Reply{}, readAhead: "8192"}
 		tc.change(&m, &h)
 		requireChecks(t, m.checks(h), tc.missing, tc.text)
 	}

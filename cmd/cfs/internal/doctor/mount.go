@@ -122,21 +122,28 @@ func (m mount) checkTransport(h host) Check {
 
 func (m mount) checkPassthrough(h host) Check {
 	const name = "passthrough"
-	hostAdvice := ""
+	advice := "mount as root, with --cache-dir on a local file system other than overlayfs or FUSE"
 	if c := h.checkPassthrough(); c.State == off {
-		hostAdvice = c.Advice
+		advice = c.Advice
 	}
 	switch {
 	case m.cache == nil:
 		return Check{name, unknown, oldDaemon, oldDaemonAdvice}
 	case m.cache.State == cachectl.NoCache:
+		if h.checkPassthrough().State == off {
+			return Check{name, off, "no cache directory is in use", "mount with --cache-dir DIR, which also works without passthrough"}
+		}
 		return Check{name, off, "no cache directory is in use",
-			cmp.Or(hostAdvice, "mount as root with --cache-dir DIR, if open files need not see other mounts' writes")}
+			"mount as root with --cache-dir DIR, if open files need not see other mounts' writes"}
 	case m.cache.State == cachectl.Disabled:
 		return Check{name, off, "the cache directory is disabled; the mount's log has the reason",
-			cmp.Or(hostAdvice, "mount as root, with --cache-dir on a local file system other than overlayfs or FUSE")}
+			"mount again with this version, which needs no passthrough for it"}
 	}
-	return Check{name, on, fmt.Sprintf("cache directory: %s of %s used", units.Format(m.cache.UsedBytes), units.Format(m.cache.LimitBytes)), ""}
+	usage := fmt.Sprintf("%s of %s used", units.Format(m.cache.UsedBytes), units.Format(m.cache.LimitBytes))
+	if m.flags&mountctl.PinsFiles == 0 {
+		return Check{name, off, "the daemon reads the cache directory: " + usage, advice}
+	}
+	return Check{name, on, "cache directory: " + usage, ""}
 }
 
 func (m mount) checkWritePassthrough(h host) Check {
