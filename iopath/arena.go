@@ -280,12 +280,3 @@ func (a *Arena) markLocked(first, n int, used bool) {
 		n -= k
 	}
 }
-
-// chunks are the pieces to register, in order.
-func (a *Arena) chunks() [][]byte {
-	var out [][]byte
-	for lo, step := 0, a.chunkPages*pageBytes; lo < len(a.mem); lo += step {
-		out = append(out, a.mem[lo:min(lo+step, len(a.mem))])
-	}
-	return out
-}

@@ -181,14 +181,15 @@ func TestArenaChunks(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer a.Close()
-	if n := len(a.chunks()); n != 4 {
+	table := chunkTable(a)
+	if n := len(table.buffers); n != 4 {
 		t.Fatalf("%d chunks", n)
 	}
 	var bufs []*Buf
 	chunks := map[int]bool{}
 	for range 4 { // 1 MiB and headroom: one to a chunk
 		b := mustGet(t, a, 1<<20)
-		chunk := a.chunkOf(b.WithHeadroom())
+		chunk := table.indexOf(b.WithHeadroom())
 		if chunk < 0 || chunks[chunk] {
 			t.Errorf("chunk %d", chunk)
 		}
@@ -203,7 +204,7 @@ func TestArenaChunks(t *testing.T) {
 	for _, b := range bufs {
 		b.Release()
 	}
-	if a.chunkOf(make([]byte, 10)) != -1 || a.chunkOf(nil) != -1 || a.chunkOf(a.mem[2<<20-1:2<<20+1]) != -1 {
+	if table.indexOf(make([]byte, 10)) != -1 || table.indexOf(nil) != -1 || table.indexOf(a.mem[2<<20-1:2<<20+1]) != -1 {
 		t.Error("memory outside a chunk was found in one")
 	}
 }

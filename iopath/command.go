@@ -112,10 +112,10 @@ func (r *Ring) finishCommand(c *call, f File, set CommandSet, one []Command) err
 
 // registeredChunk returns the registered buffer that a command of b uses for p, or -1.
 func (r *Ring) registeredChunk(b *batch, p []byte) int {
-	if r.arena == nil || b.unfixed {
+	if b.unfixed {
 		return -1
 	}
-	return r.arena.chunkOf(p)
+	return r.buffers.indexOf(p)
 }
 
 // prepareCommandLocked fills an SQE with a command.

@@ -155,7 +155,7 @@ func TestSubmissions(t *testing.T) {
 		}
 	}
 	check("address", u64(e, 72), address(b.Bytes()))
-	if r.arena != nil {
+	if r.buffers.buffers != nil {
 		check("flags of a command with registered data", u32(e, 28), commandFixed)
 		check("flags of one without", u32(prepared(r, batch{code: opCommand, unfixed: true, file: file, cmds: []Command{cmd}}), 28), 0)
 	}

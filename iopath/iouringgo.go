@@ -22,7 +22,7 @@ import (
 // standard library in a way that the linker refuses.
 type IouringGo struct {
 	ring    *iouring.IOURing
-	arena   *Arena // nil when not registered
+	buffers bufferTable // empty if no arena is registered
 	entries int
 	taking  sync.Mutex    // who takes room takes all that it needs before the next does
 	room    chan struct{} // one for each operation in flight
@@ -45,8 +45,9 @@ func NewIouringGo(cfg RingConfig) (*IouringGo, error) {
 	}
 	e := &IouringGo{ring: ring, entries: ring.Size(), room: make(chan struct{}, ring.Size())}
 	if cfg.Arena != nil {
-		if err := ring.RegisterBuffers(cfg.Arena.chunks()); err == nil {
-			e.arena = cfg.Arena
+		table := chunkTable(cfg.Arena)
+		if err := ring.RegisterBuffers(table.buffers); err == nil {
+			e.buffers = table
 		} else if cfg.Logger != nil {
 			cfg.Logger.Warn("cannot register buffers with iouring-go: continuing without them", "bytes", cfg.Arena.SizeBytes(), "err", err)
 		}
@@ -223,10 +224,7 @@ func (e *IouringGo) prepare(code uint8, f File, op *Transfer) iouring.PrepReques
 	}
 	return func(s isys.SubmissionQueueEntry, data *iouring.UserData) {
 		data.SetRequestBuffer(op.P, nil)
-		chunk := -1
-		if e.arena != nil {
-			chunk = e.arena.chunkOf(op.P)
-		}
+		chunk := e.buffers.indexOf(op.P)
 		switch {
 		case code == opRead && chunk >= 0:
 			code = opReadFixed

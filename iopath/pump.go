@@ -214,11 +214,8 @@ func (r *Ring) prepareTransferLocked(s *sqe, op *Transfer) {
 	if op.Sync && s.Op == opWrite {
 		s.OpFlags = rwDsync
 	}
-	if r.arena == nil {
-		return
-	}
-	if chunk := r.arena.chunkOf(op.P); chunk >= 0 {
-		s.BufIndex = uint16(chunk)
+	if i := r.buffers.indexOf(op.P); i >= 0 {
+		s.BufIndex = uint16(i)
 		if s.Op == opRead {
 			s.Op = opReadFixed
 		} else {

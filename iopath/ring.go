@@ -48,12 +48,12 @@ type RingConfig struct {
 
 // Ring is an io_uring that any number of goroutines share. See the package doc.
 type Ring struct {
-	arena    *Arena // nil when not registered
-	commands bool   // entries have room for commands
-	owned    bool   // by a thread, see issuer.go
-	polling  bool   // without interrupts; always owned
-	hasTable bool   // there is a file table
-	polled   *Ring  // takes the reads and writes of files that can be polled, nil for none
+	buffers  bufferTable // empty if no arena is registered
+	commands bool        // entries have room for commands
+	owned    bool        // by a thread, see issuer.go
+	polling  bool        // without interrupts; always owned
+	hasTable bool        // there is a file table
+	polled   *Ring       // takes the reads and writes of files that can be polled, nil for none
 	log      *slog.Logger
 	calls    sync.Pool     // of idle *call
 	unpolled atomic.Bool   // the log was told of a file that cannot be polled
@@ -148,10 +148,8 @@ func (r *Ring) setup(cfg RingConfig, flags uint32) (err error) {
 		return err
 	}
 	if cfg.Arena != nil {
-		if err := r.q.registerMemory(cfg.Arena.chunks()); err != nil {
+		if err := r.registerBuffers(windowTable(cfg.Arena), chunkTable(cfg.Arena)); err != nil {
 			cfg.Logger.Warn("cannot register buffers with io_uring: continuing without them", "bytes", cfg.Arena.SizeBytes(), "err", err)
-		} else {
-			r.arena = cfg.Arena
 		}
 	}
 	if err := r.q.registerFileTable(maxFiles); err != nil {
@@ -166,6 +164,17 @@ func (r *Ring) setup(cfg RingConfig, flags uint32) (err error) {
 	}
 	if r.owned && !r.polling {
 		r.bell, err = unix.Eventfd(0, unix.EFD_CLOEXEC)
+	}
+	return err
+}
+
+// registerBuffers registers the first of the tables that the kernel accepts.
+func (r *Ring) registerBuffers(tables ...bufferTable) (err error) {
+	for _, t := range tables {
+		if err = r.q.registerMemory(t.buffers); err == nil {
+			r.buffers = t
+			break
+		}
 	}
 	return err
 }

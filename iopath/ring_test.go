@@ -36,7 +36,7 @@ func TestRing(t *testing.T) {
 	testkit.NeedIOURing(t)
 	testEngine(t, func(t *testing.T, a *Arena) Engine {
 		r := testRing(t, a, engineEntries)
-		if r.arena == nil {
+		if r.buffers.buffers == nil {
 			t.Log("the arena could not be registered: the fixed operations are not tested")
 		}
 		return r

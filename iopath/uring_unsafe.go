@@ -331,19 +331,3 @@ func (q *queues) peek() (cqe, bool) {
 
 // address is where p starts, for the kernel.
 func address(p []byte) uint64 { return uint64(uintptr(unsafe.Pointer(unsafe.SliceData(p)))) }
-
-// chunkOf is the index of the arena's chunk that p lies in, -1 for none.
-func (a *Arena) chunkOf(p []byte) int {
-	if len(p) == 0 || len(a.mem) == 0 {
-		return -1
-	}
-	off := address(p) - address(a.mem) // wraps to something large when below
-	if off >= uint64(len(a.mem)) || off+uint64(len(p)) > uint64(len(a.mem)) {
-		return -1
-	}
-	chunkBytes := uint64(a.chunkPages * pageBytes)
-	if off/chunkBytes != (off+uint64(len(p))-1)/chunkBytes {
-		return -1
-	}
-	return int(off / chunkBytes)
-}
