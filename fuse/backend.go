@@ -154,6 +154,8 @@ type backend struct {
 
 	payloadBytes int // the payload size of a queue entry; 0 for the size that the kernel requires
 	passTuning   passthrough.Tuning
+
+	withheld uint64 // capabilities that a test does not negotiate, to imitate an older kernel
 }
 
 // clientInodes gives the client's files and listings as the interfaces here.

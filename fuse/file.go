@@ -225,10 +225,15 @@ func (fs *fileSystem) emptied(r *request, h *openFile, in *gofuse.OpenIn) error 
 	mask := cfs.SetSize | cfs.SetMtimeNow // open(2) marks the time even of an empty file
 	_, err := fs.resizing(r, h.ino, func() (a cfs.Attr, err error) {
 		var want cfs.Attr
-		if in.Mode&gofuse.OPEN_KILL_SUIDGID != 0 {
-			if mask, err = fs.withKillPriv(r, &in.InHeader, h.ino, mask, &want); err != nil {
-				return a, err
-			}
+		kills := in.Mode&gofuse.OPEN_KILL_SUIDGID != 0
+		if fs.noKillFlags {
+			kills, err = fs.losesSetID(r, &in.InHeader, h.ino)
+		}
+		if kills {
+			mask, err = fs.withKillPriv(r, &in.InHeader, h.ino, mask, &want)
+		}
+		if err != nil {
+			return a, err
 		}
 		return fs.inodes.SetAttr(r, cred(&in.InHeader), h.ino, mask, want)
 	})

@@ -88,6 +88,8 @@ type fileSystem struct {
 	directMaps bool
 	// setxattrExt: the kernel's requests to set an attribute have flags of its own (Linux 5.14).
 	setxattrExt bool
+	// noKillFlags is set if requests do not say when to clear set-ID bits (before Linux 5.11).
+	noKillFlags bool
 	// uring is set if requests come through io_uring, which may not report a signal.
 	uring bool
 	// foreignProc is set if /proc does not show the daemon's PID namespace.
@@ -129,6 +131,7 @@ func (fs *fileSystem) Connect(c *kernel.Conn) {
 		fs.movedDirs.kernel, fs.movedDirs.serial = fs.caches, uint64(time.Now().UnixMicro())
 	}
 	fs.directMaps, fs.setxattrExt = c.Has(gofuse.CAP_DIRECT_IO_ALLOW_MMAP), c.Has(gofuse.CAP_SETXATTR_EXT)
+	fs.noKillFlags = !c.Uses(gofuse.CAP_HANDLE_KILLPRIV_V2)
 	if c.Uses(capSnapshot) {
 		fs.snapshot = newSnapshotCaches(fs, fs.snapshotLease, !c.Uses(capLocks))
 	}

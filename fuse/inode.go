@@ -58,6 +58,10 @@ func (fs *fileSystem) Statx(cancel <-chan struct{}, in *gofuse.StatxIn, out *gof
 func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.AttrOut) gofuse.Status {
 	r := fs.begin(opSetAttr, cancel, &in.InHeader)
 	mask, want := setAttrMask(in)
+	mask, err := fs.withKillFlag(r, &in.InHeader, mask, want.Mode)
+	if err != nil {
+		return r.end(gone(err))
+	}
 	if err := fs.rechecker.checkSetAttr(r, mask, in.Valid&gofuse.FATTR_FH != 0); err != nil {
 		return r.end(err)
 	}
@@ -67,18 +71,8 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out 
 	ino := cfs.Ino(in.NodeId)
 	var a cfs.Attr
 	owned := mask&(cfs.SetUID|cfs.SetGID) != 0
-	mask, err := fs.owners.chown(mask, &want)
-	var kills bool
-	if err == nil && !owned {
-		kills, err = fs.overlayKillsPriv(r, mask)
-	}
-	if kills {
-		mask, err = fs.withoutSetgid(r, mask, &want)
-	}
-	if owned && fs.workDirs.isCopy(ino) {
-		mask &^= cfs.SetKillPriv
-	} else if err == nil && (owned || kills || mask&cfs.SetKillPriv != 0) {
-		mask, err = fs.withKillPriv(r, &in.InHeader, ino, mask, &want)
+	if mask, err = fs.owners.chown(mask, &want); err == nil {
+		mask, err = fs.withSetIDRules(r, &in.InHeader, mask, &want, owned)
 	}
 	if h, ok := fs.files.get(in.Fh); ok && in.Valid&gofuse.FATTR_FH != 0 && mask&cfs.SetSize != 0 {
 		if r.origin.Opened = h.opened; h.isLost() {

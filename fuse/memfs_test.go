@@ -26,6 +26,7 @@ type memFS struct {
 	cpus    int
 	payload int // backend.payloadBytes
 	tuning  passthrough.Tuning
+	without uint64 // backend.withheld
 	locks   memLocks
 	ttl     time.Duration
 	// unleased ends the leases of all names.
@@ -61,7 +62,7 @@ func newMemFS() *memFS {
 }
 
 func (m *memFS) backend() backend {
-	return backend{ledger: loss.NewLedger(), namespace: m, inodes: m, syncer: m, leases: m, pageRights: m, xattrs: m, copier: m, tmpfiles: m, locker: &m.locks, cpus: m.cpus, payloadBytes: m.payload, passTuning: m.tuning}
+	return backend{ledger: loss.NewLedger(), namespace: m, inodes: m, syncer: m, leases: m, pageRights: m, xattrs: m, copier: m, tmpfiles: m, locker: &m.locks, cpus: m.cpus, payloadBytes: m.payload, passTuning: m.tuning, withheld: m.without}
 }
 
 // enter counts a call, runs the hook and takes the lock.
@@ -318,6 +319,9 @@ func (m *memFS) Rename(ctx context.Context, _ cfs.Cred, dir cfs.Ino, name string
 		}
 		delete(from.names, name)
 		to.names[newName] = n.attr.Ino
+		if flags&cfs.RenameWhiteout != 0 {
+			from.names[name] = m.add(syscall.S_IFCHR, 0, 0).attr.Ino
+		}
 	}
 	m.countLinks(from)
 	m.countLinks(to)
@@ -365,6 +369,7 @@ func (n *memNode) killPriv() {
 	if n.attr.Mode&0o010 != 0 {
 		n.attr.Mode &^= cfs.ModeSetgid
 	}
+	delete(n.xattrs, "security.capability")
 }
 
 func (m *memFS) SetAttr(ctx context.Context, _ cfs.Cred, ino cfs.Ino, mask cfs.SetMask, want cfs.Attr) (cfs.Attr, error) {
@@ -382,11 +387,11 @@ func (m *memFS) SetAttr(ctx context.Context, _ cfs.Cred, ino cfs.Ino, mask cfs.S
 		n.truncate(want.Size)
 	}
 	n.changed(has(cfs.SetSize))
-	if has(cfs.SetKillPriv) {
-		n.killPriv()
-	}
 	if has(cfs.SetMode) {
 		n.attr.Mode = n.attr.Mode&cfs.ModeType | want.Mode
+	}
+	if has(cfs.SetKillPriv) {
+		n.killPriv()
 	}
 	if has(cfs.SetUID) {
 		n.attr.UID = want.UID

@@ -277,6 +277,7 @@ func (s *Server) kernelConfig(cfg Config) kernel.Config {
 		// fcntl locks cannot conflict there, because a write lock needs a writable descriptor.
 		options.DisabledCapabilities = gofuse.CAP_FLOCK_LOCKS
 	}
+	options.DisabledCapabilities |= s.fs.withheld
 	return kernel.Config{
 		Options: options, Root: cfg.Root, RequestBytes: cfg.RequestBytes, Logger: s.log,
 		ForceDev: cfg.Transport == TransportDev, ForceURing: cfg.Transport == TransportURing,

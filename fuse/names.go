@@ -84,6 +84,7 @@ func (fs *fileSystem) make(r *request, h *gofuse.InHeader, name string, mode, um
 	a, err := fs.namespace.Create(r, maker(h, umask), cfs.Ino(h.NodeId), name, mode, rdev, target, true)
 	if err == nil {
 		fs.setBare(a.Ino)
+		fs.workDirs.created(r, name, &a)
 		fs.fillEntry(r, out, entryKey{cfs.Ino(h.NodeId), name}, &a)
 	}
 	return r.end(err)

@@ -34,11 +34,77 @@ func (fs *fileSystem) killPriv(r *request, h *gofuse.InHeader, ino cfs.Ino) erro
 // killPrivUnlessCapable is killPriv for a request that does not say whether the caller has
 // CAP_FSETID.
 func (fs *fileSystem) killPrivUnlessCapable(r *request, h *gofuse.InHeader, ino cfs.Ino) error {
-	a, err := fs.inodes.GetAttr(r, ino)
-	if err != nil || !perm.HasSetID(a.Mode) || r.hasFsetid(h.Uid) {
+	if loses, err := fs.losesSetID(r, h, ino); !loses {
 		return err
 	}
 	return fs.killPriv(r, h, ino)
+}
+
+// losesSetID reports whether a file has a set-ID bit and the caller lacks CAP_FSETID.
+func (fs *fileSystem) losesSetID(r *request, h *gofuse.InHeader, ino cfs.Ino) (bool, error) {
+	setID, err := fs.HasSetID(r, ino)
+	return err == nil && setID && !r.hasFsetid(h.Uid), err
+}
+
+// withKillFlag returns the mask that a SETATTR would have with HANDLE_KILLPRIV_V2.
+//
+// Without that capability the kernel clears set-ID bits by setting the mode on behalf of the
+// caller, who need not own the file. It always leaves set-group-ID without group execute.
+func (fs *fileSystem) withKillFlag(r *request, h *gofuse.InHeader, mask cfs.SetMask, mode uint32) (cfs.SetMask, error) {
+	if !fs.noKillFlags || mask&(cfs.SetMode|cfs.SetSize) == 0 {
+		return mask, nil
+	}
+	if mask&cfs.SetMode == 0 {
+		loses, err := fs.losesSetID(r, h, r.node)
+		if loses {
+			mask |= cfs.SetKillPriv
+		}
+		return mask, err
+	}
+	a, err := fs.inodes.GetAttr(r, r.node)
+	if err != nil || a.IsDir() || !onlyClearsSetID(a.Mode&cfs.ModePerm, mode) {
+		return mask, err
+	}
+	// A mode alone may be a real chmod, which must not remove capabilities.
+	if mask == cfs.SetMode && fs.rechecker.checkOwner(r) == nil {
+		return mask, nil
+	}
+	mask &^= cfs.SetMode
+	if perm.HasSetID(a.Mode) { // Another mount may have cleared the bits first.
+		mask |= cfs.SetKillPriv
+	}
+	return mask, nil
+}
+
+// onlyClearsSetID reports whether the kernel can have derived a mode from the current one by
+// clearing set-ID bits.
+func onlyClearsSetID(current, mode uint32) bool {
+	return mode == perm.ClearSetID(mode, true) &&
+		perm.ClearSetID(mode, false) == perm.ClearSetID(current, false) &&
+		(mode == perm.ClearSetID(current, true) || !perm.HasSetID(current))
+}
+
+// withSetIDRules returns mask, and updates want, so that a SETATTR clears the set-ID bits and the
+// capabilities that it would clear on a local disk. owned is set for a change of owner.
+func (fs *fileSystem) withSetIDRules(r *request, h *gofuse.InHeader, mask cfs.SetMask, want *cfs.Attr, owned bool) (cfs.SetMask, error) {
+	isCopy, err := fs.isCopy(r)
+	if err != nil {
+		return mask, err
+	}
+	if isCopy && owned {
+		return mask &^ cfs.SetKillPriv, nil
+	}
+	var kills bool
+	if !isCopy && !owned {
+		kills, err = fs.overlayKillsPriv(r, mask)
+	}
+	if kills {
+		mask, err = fs.withoutSetgid(r, mask, want)
+	}
+	if err != nil || !owned && !kills && mask&cfs.SetKillPriv == 0 {
+		return mask, err
+	}
+	return fs.withKillPriv(r, h, r.node, mask, want)
 }
 
 // killSetgid covers the case that cfs.SetKillPriv leaves out: a file without group execute loses
@@ -85,7 +151,8 @@ type noPrivs struct {
 
 // clearPrivs clears the set-ID bits and the capabilities that a write removes.
 func (h *openFile) clearPrivs(r *request, fs *fileSystem, in *gofuse.WriteIn) error {
-	setID := in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0
+	flagged := in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0
+	setID := flagged || fs.noKillFlags
 	capability := h.mode != kernel.IOCached // For a cached write, the kernel removes it.
 	if !setID && !capability {
 		return nil
@@ -99,7 +166,11 @@ func (h *openFile) clearPrivs(r *request, fs *fileSystem, in *gofuse.WriteIn) er
 	a, lease := fs.LeasedAttr(h.ino)
 	noSetID := lease.TTL > 0 && !perm.HasSetID(a.Mode)
 	if setID && !noSetID {
-		if err := fs.killPriv(r, &in.InHeader, h.ino); err != nil {
+		kill := fs.killPrivUnlessCapable
+		if flagged {
+			kill = fs.killPriv
+		}
+		if err := kill(r, &in.InHeader, h.ino); err != nil {
 			return err
 		}
 	}

@@ -33,6 +33,8 @@ func TestKernelSemantics(t *testing.T) {
 		{"append under a mapping", checkAppendUnderMapping},
 		{"listings", checkListingsAgree},
 		{"open during rename", checkOpenDuringRename},
+		{"set-ID bits", func(t *testing.T, a, _ string) { posixcheck.SetIDBits(t, a) }},
+		{"copy-up", func(t *testing.T, a, _ string) { posixcheck.CopyUp(t, a) }},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			must(t, os.Mkdir(filepath.Join(a.Point, tc.name), 0o755))

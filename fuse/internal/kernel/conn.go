@@ -63,7 +63,9 @@ func dup(fd int) (int, error) {
 
 // ModelConn returns a connection to a model of the kernel. root is as in Config.
 func ModelConn(model fusehost.Kernel, root cfs.Ino) *Conn {
-	return &Conn{fd: -1, root: root, settings: model.Settings(), model: model}
+	settings := model.Settings()
+	agreed := settings.Flags64() & gofuse.CAP_HANDLE_KILLPRIV_V2
+	return &Conn{fd: -1, root: root, settings: settings, agreed: agreed, model: model}
 }
 
 // Has reports whether the kernel offers a capability, one of gofuse.CAP_*.

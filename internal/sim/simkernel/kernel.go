@@ -73,6 +73,7 @@ func New(cfg Config) *Kernel {
 // Settings implements fusehost.Kernel.
 func (k *Kernel) Settings() *gofuse.InitIn {
 	in := &gofuse.InitIn{Major: 7, Minor: 37, Flags: gofuse.CAP_INIT_EXT | gofuse.CAP_SETXATTR_EXT}
+	in.Flags |= gofuse.CAP_HANDLE_KILLPRIV_V2
 	if !k.cfg.Old {
 		in.Minor, in.Flags2 = 41, (gofuse.CAP_HAS_EXPIRE_ONLY|gofuse.CAP_DIRECT_IO_ALLOW_MMAP)>>32
 	}
