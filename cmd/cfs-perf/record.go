@@ -18,12 +18,14 @@ import (
 type recordFlags struct {
 	path         string
 	commit       string
+	label        string
 	descriptions []string
 }
 
 func (f *recordFlags) add(fl *pflag.FlagSet) {
 	fl.StringVar(&f.path, "record", "", "save the results with the commit, machine and settings in `FILE`, for \"cfs-perf tables\"")
 	fl.StringVar(&f.commit, "commit", version.String(), "commit of the measured ClaudeFS, for --record")
+	fl.StringVar(&f.label, "label", "", "name of the record, for a page that shows several, for --record")
 	fl.StringArrayVar(&f.descriptions, "describe", nil, "`NAME=TITLE[:SETUP]` gives a file system's column title and configuration, for --record (repeatable)")
 }
 
@@ -33,12 +35,16 @@ func (f *recordFlags) benchPeers(ctx context.Context, cfg perf.PeersConfig) (*pe
 		if len(f.descriptions) > 0 {
 			return nil, cli.Usage("--describe", "requires --record")
 		}
+		if f.label != "" {
+			return nil, cli.Usage("--label", "requires --record")
+		}
 		return perf.BenchPeers(ctx, cfg)
 	}
 	record, err := figures.NewRecord(cfg, f.commit)
 	if err != nil {
 		return nil, err
 	}
+	record.Label = f.label
 	for _, description := range f.descriptions {
 		name, text, _ := strings.Cut(description, "=")
 		title, setup, _ := strings.Cut(text, ":")

@@ -23,7 +23,10 @@ func tablesCommand() *cobra.Command {
   setup      the commit, the machine, the settings and the file systems
   one-mount  the workloads on a single mount
   jobs       the jobs on several mounts
-  summary    five jobs, and the two others that the first file system loses by the most`,
+  summary    five jobs, and the two others that the first file system loses by the most
+  ratios     every workload, with the speed of each file system as a ratio to the first
+
+A record with --label LABEL replaces only regions that begin with <!-- figures of LABEL: NAME -->.`,
 		Example: "  cfs-perf tables run.json report.md",
 		Args:    cobra.MinimumNArgs(2),
 		RunE: func(_ *cobra.Command, args []string) error {

@@ -6,6 +6,7 @@
 //	<!-- figures: summary -->
 //	<!-- end of figures -->
 //
-// Record.Update replaces the text of each region. The regions are "setup", "one-mount", "jobs" and
-// "summary".
+// Record.Update replaces the text of each region. The regions are "setup", "one-mount", "jobs",
+// "summary" and "ratios". A page can show several records: the regions of one with the label L
+// begin with "figures of L:" instead.
 package figures

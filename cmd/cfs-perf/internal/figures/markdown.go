@@ -14,17 +14,21 @@ const (
 	endMarker   = "<!-- end of figures -->"
 )
 
-// Update returns the page with every region generated from the record. The page must have at least
-// one region, and none twice.
+// Update returns the page with the record's regions generated from it. The page must have at least
+// one such region, and none twice.
 func (r *Record) Update(page string) (string, error) {
 	regions, err := r.regions()
 	if err != nil {
 		return "", err
 	}
+	prefix := beginPrefix
+	if r.Label != "" {
+		prefix = "<!-- figures of " + r.Label + ": "
+	}
 	names := strings.Join(slices.Sorted(maps.Keys(regions)), ", ")
-	parts := strings.Split(page, beginPrefix)
+	parts := strings.Split(page, prefix)
 	if len(parts) == 1 {
-		return "", errors.New("found no marker " + beginPrefix + "NAME" + beginSuffix)
+		return "", errors.New("found no marker " + prefix + "NAME" + beginSuffix)
 	}
 	for i, part := range parts[1:] {
 		name, rest, _ := strings.Cut(part, beginSuffix)
@@ -41,7 +45,7 @@ func (r *Record) Update(page string) (string, error) {
 		text = strings.ReplaceAll(text, "<", "&lt;")
 		parts[i+1] = name + beginSuffix + "\n\n" + text + "\n" + endMarker + after
 	}
-	return strings.Join(parts, beginPrefix), nil
+	return strings.Join(parts, prefix), nil
 }
 
 // markdownTable formats rows, of which the first is the header.

@@ -46,6 +46,7 @@ func (r *Record) regions() (map[string]string, error) {
 		"one-mount": t.table(oneMountWorkloads, r.Systems),
 		"jobs":      t.table(jobs, shared),
 		"summary":   t.summary(all, shared),
+		"ratios":    t.ratios(slices.Concat(oneMountWorkloads, jobs)),
 	}, nil
 }
 
@@ -113,9 +114,12 @@ func (t tables) bestRivalRatio(w workload, systems []System) (ratio float64) {
 	return ratio
 }
 
+// row returns the results of a workload on a system, or nil if it did not run there.
+func (t tables) row(w workload, s System) *perf.Row { return t.rows[w.labels+"/engine="+s.Name] }
+
 // result returns the median of the rounds, or 0 if any of them failed.
 func (t tables) result(w workload, s System) (median float64, ran bool) {
-	row := t.rows[w.labels+"/engine="+s.Name]
+	row := t.row(w, s)
 	if row == nil {
 		return 0, false
 	}
