@@ -29,7 +29,7 @@ const (
 // Record is a run with the facts that a reader needs to repeat it.
 type Record struct {
 	Format      int          `json:"format"`
-	Label       string       `json:"label,omitempty"` // selects its regions in a page with several records
+	Label       string       `json:"label,omitempty"` // selects its regions in a page
 	Started     time.Time    `json:"started"`
 	Commit      string       `json:"commit"`
 	CPU         string       `json:"cpu"`
