@@ -2,7 +2,8 @@
 # Installs what hack/vm-test.sh needs: an emulator, its tools and keepalived from Debian, and
 # Debian's kernels and NFS client tools, which are only unpacked into a cache directory and never
 # installed on this machine. Does nothing when all is there.
-# CFS_VM_KERNELS lists the kernel series. The default is the two that Debian 12 ships.
+# CFS_VM_KERNELS lists the kernel series. The default is the two that Debian 12 ships, and Debian
+# 11's 5.10, which comes from the same mirror.
 set -euo pipefail
 export PATH="$PATH:/usr/sbin:/sbin"
 cache=${CFS_VM_CACHE:-${XDG_CACHE_HOME:-${HOME:?vm-deps: HOME is not set: set CFS_VM_CACHE}/.cache}/claudefs/vm}
@@ -24,7 +25,7 @@ for need in "${needs[@]}"; do
   command -v "${need%%:*}" >/dev/null || missing+=("${need#*:}")
 done
 kernels=()
-for series in ${CFS_VM_KERNELS:-6.1 6.12}; do
+for series in ${CFS_VM_KERNELS:-6.1 6.12 5.10}; do
   compgen -G "$cache/linux-image-$series.*/ready" >/dev/null || kernels+=("$series")
 done
 # Installing these would start rpcbind on this machine.
@@ -54,14 +55,31 @@ if ((${#nfs[@]})); then
   tar -C "$work/tree" --exclude=./usr/share --exclude=systemd --exclude=udev -cf "$work/nfs-client.tar" .
   mv "$work/nfs-client.tar" "$cache"
 fi
+
+# use_suite SUITE sets apt_options to another suite of this machine's Debian mirror. The package
+# lists stay in the work directory, so the machine's own apt never sees that suite.
+use_suite() {
+  local mirror state=$work/apt
+  # shellcheck disable=SC2016 # apt expands the field
+  mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
+  [[ -n $mirror ]] || { echo "vm-deps: apt has no Debian mirror for $1: run apt-get update, or list other series in CFS_VM_KERNELS" >&2; exit 1; }
+  mkdir -p "$state/lists/partial" "$state/parts"
+  echo "deb [arch=amd64 signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $1 main" >"$state/sources.list"
+  apt_options=(-o "Dir::Etc::SourceList=$state/sources.list" -o "Dir::Etc::SourceParts=$state/parts"
+    -o "Dir::State::Lists=$state/lists" -o "Dir::Cache=$state" -o Dir::State::Status=/dev/null)
+  apt-get update -qq -o APT::Sandbox::User=root "${apt_options[@]}"
+}
+
 for series in "${kernels[@]}"; do
+  rm -rf "${work:?}"/*
+  apt_options=()
+  [[ $series != 5.10 ]] || use_suite bullseye
   # The default kernel and each newer series have a metapackage that names the current build.
-  package=$(apt-cache depends --important linux-image-amd64 "linux-image-$series-amd64" 2>/dev/null |
+  package=$(apt-cache "${apt_options[@]}" depends --important linux-image-amd64 "linux-image-$series-amd64" 2>/dev/null |
     sed -nE "s/^ *Depends: (linux-image-${series//./\\.}\..*)$/\1/p" | tail -n 1) || true
   [[ -n $package ]] || { echo "vm-deps: apt has no Linux $series: run apt-get update, or list other series in CFS_VM_KERNELS" >&2; exit 1; }
-  rm -rf "${work:?}"/*
   echo "vm-deps: unpacking $package into $cache"
-  (cd "$work" && apt-get download -qq -o APT::Sandbox::User=root "$package")
+  (cd "$work" && apt-get download -qq -o APT::Sandbox::User=root "${apt_options[@]}" "$package")
   mkdir "$work/tree"
   dpkg-deb -x "$work"/*.deb "$work/tree"
   version=${package#linux-image-}

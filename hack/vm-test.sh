@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the tests that need an NVMe device or an older kernel in the guest of hack/vm.sh. Builds
-# the test binaries here and boots the kernel series of CFS_VM_KERNELS (6.1 and 6.12).
+# the test binaries here and boots the kernel series of CFS_VM_KERNELS (6.1, 6.12 and 5.10).
 #   usage: hack/vm-test.sh [nvme] [posix] [nfs]      (default: all)
 #     nvme    device tests, on the first kernel: three controllers with logical blocks of 512,
 #             4096 and 512 bytes
@@ -81,7 +81,7 @@ for suite; do
   *) echo "usage: hack/vm-test.sh [nvme] [posix] [nfs]" >&2; exit 2 ;;
   esac
 done
-read -ra kernels <<<"${CFS_VM_KERNELS:-6.1 6.12}"
+read -ra kernels <<<"${CFS_VM_KERNELS:-6.1 6.12 5.10}"
 [[ -n $posix ]] || kernels=("${kernels[0]}")
 for series in "${kernels[@]}"; do
   hack/vm.sh --kernel "$series" --check
