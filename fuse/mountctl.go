@@ -90,7 +90,8 @@ func (fs *fileSystem) controlMount(r *request, cmd mountctl.Command, arg, out []
 	if fs.uring {
 		info.Flags |= mountctl.UsesURing
 	}
-	if fs.pass.Start() {
+	// With the option stream, only files that are being written can be passed through.
+	if fs.pass.Start() && (!fs.stream || fs.pass.Writes()) {
 		info.Flags |= mountctl.PinsFiles
 	}
 	if fs.pass.Writes() {

@@ -122,7 +122,7 @@ func (m mount) checkTransport(h host) Check {
 
 func (m mount) checkPassthrough(h host) Check {
 	const name = "passthrough"
-	advice := "mount as root, with --cache-dir on a local file system other than overlayfs or FUSE"
+	advice := "mount as root, without the option stream, and with --cache-dir on a local file system other than overlayfs or FUSE"
 	if c := h.checkPassthrough(); c.State == off {
 		advice = c.Advice
 	}
