@@ -233,6 +233,9 @@ func (f *mountFlags) run(cmd *cobra.Command, fl *pflag.FlagSet, point string) (e
 		if point, err = mountpoint(point); err != nil {
 			return err
 		}
+		if err := f.checkCacheOutside(point); err != nil {
+			return err
+		}
 	}
 	if f.logFile != "" {
 		if f.logFile, err = filepath.Abs(f.logFile); err != nil {

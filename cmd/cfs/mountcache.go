@@ -2,10 +2,12 @@ package main
 
 import (
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/pflag"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/mountd"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/fuse/filecache"
 )
@@ -33,5 +35,24 @@ func (f *mountFlags) checkCache() error {
 		return cfs.E("--cache-dir", cfs.KindOf(err), err)
 	}
 	f.CacheDir = dir
+	return nil
+}
+
+// checkCacheOutside refuses a cache directory whose path leads through the mount point. Once the
+// mount hides it, the daemon would look for its copies in the cluster, through its own mount.
+func (f *mountFlags) checkCacheOutside(point string) error {
+	// A mount that waits for a new daemon would block the lookups below.
+	if f.CacheDir == "" || mountd.IsMounted(point) {
+		return nil
+	}
+	if resolved, err := filepath.EvalSymlinks(point); err == nil {
+		point = resolved
+	}
+	for dir := f.CacheDir; dir != "/"; dir = filepath.Dir(dir) {
+		resolved, err := filepath.EvalSymlinks(dir) // The last directories may not exist yet.
+		if err == nil && strings.HasPrefix(resolved+"/", point+"/") {
+			return cli.Usage("--cache-dir", "%q is inside the mount point: choose a directory on a local disk", f.CacheDir)
+		}
+	}
 	return nil
 }
