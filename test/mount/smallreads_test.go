@@ -63,8 +63,10 @@ func (r *blockReader) read(thread, blocks int) error {
 	buf := r.bufs[thread*cfs.BlockSize:][:cfs.BlockSize]
 	for range blocks {
 		off := rand.IntN(len(r.want)/cfs.BlockSize) * cfs.BlockSize
-		if n, err := unix.Pread(int(r.file.Fd()), buf, int64(off)); err != nil || !bytes.Equal(buf[:n], r.want[off:][:len(buf)]) {
-			return fmt.Errorf("the block at %d differs: %v", off, err)
+		if n, err := unix.Pread(int(r.file.Fd()), buf, int64(off)); err != nil {
+			return fmt.Errorf("read the block at %d: %w", off, err)
+		} else if !bytes.Equal(buf[:n], r.want[off:][:len(buf)]) {
+			return fmt.Errorf("the block at %d differs", off)
 		}
 	}
 	return nil
@@ -72,18 +74,27 @@ func (r *blockReader) read(thread, blocks int) error {
 
 func TestSmallReadsShareRequests(t *testing.T) {
 	testkit.NeedIOURing(t)
-	if harness.InIdleChild(t) {
-		return
+	if !harness.InIdleChild(t) {
+		testSmallReadsShareRequests(t, "--transport=")
 	}
+}
+
+func TestSmallReadsShareRequestsOverDev(t *testing.T) {
+	if !harness.InIdleChild(t) {
+		testSmallReadsShareRequests(t, harness.OverDev)
+	}
+}
+
+func testSmallReadsShareRequests(t *testing.T, transport string) {
 	c := harness.Start(t, func(s *cluster.Spec) { s.Faults = true })
 	data, writer := posixcheck.Content(1, 16<<20), harness.Mount(t, c, "writer")
 	must(t, os.Mkdir(writer.Point+"/data", 0o755))
 	must(t, posixcheck.WriteFile(writer.Point+"/data/f", data))
 	harness.CommitTree(t, writer.Point+"/data")
 	harness.Admin(t, c, "snapshot", "create", "/data", "s")
-	m := harness.Mount(t, c, "live", "--path", "/data", "--read-memory", "0")
+	m := harness.Mount(t, c, "live", "--path", "/data", "--read-memory", "0", transport)
 	live := newBlockReader(t, m.Point+"/f", data)
-	if on, _ := os.ReadFile("/sys/module/fuse/parameters/enable_uring"); string(on) != "Y\n" {
+	if on, _ := os.ReadFile("/sys/module/fuse/parameters/enable_uring"); string(on) != "Y\n" && transport != harness.OverDev {
 		t.Skip("the kernel has no FUSE over io_uring")
 	}
 
@@ -114,7 +125,7 @@ func TestSmallReadsShareRequests(t *testing.T) {
 	for name, path := range map[string]string{"live": "/data", "snapshot": "/data/.snapshots/s"} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("CLAUDEFS_NO_HEDGE", "1")
-			m := harness.Mount(t, c, "count-"+name, "--path", path, "--read-memory", "0")
+			m := harness.Mount(t, c, "count-"+name, "--path", path, "--read-memory", "0", transport)
 			const each = 30
 			r := newBlockReader(t, m.Point+"/f", data)
 			onOneCPU(t, maxBlockReaders, func(thread int) error { return r.read(thread, each) })
@@ -139,7 +150,7 @@ func TestSmallReadsShareRequests(t *testing.T) {
 	})
 
 	t.Run("the connection is aborted", func(t *testing.T) {
-		point, daemon := harness.MountDaemon(t, c.Addrs(), "--read-memory", "0")
+		point, daemon := harness.MountDaemon(t, c.Addrs(), "--read-memory", "0", transport)
 		r := newBlockReader(t, point+"/data/f", data)
 		onOneCPU(t, 16, func(thread int) error {
 			if thread == 0 {

@@ -3,7 +3,6 @@ package kernel
 import (
 	"encoding/binary"
 	"errors"
-	"math/bits"
 	"runtime"
 	"sync"
 	"time"
@@ -23,10 +22,6 @@ const (
 	workerBytes = 1024
 	// readOffset makes the data of a WRITE start at a page boundary of the read buffer.
 	readOffset = gofuseBlock - writeDataAt
-	// replyOffset makes the data of a READ's reply start at a cache line.
-	replyOffset = 64 - outHeaderBytes
-	// replyClasses is the number of reply buffer sizes: 4 KiB of data, doubling up to 2 MiB.
-	replyClasses = 10
 	// workerPoll is how often a pause or an unmount checks the workers.
 	workerPoll = time.Millisecond
 )
@@ -45,10 +40,11 @@ type Dev struct {
 	// initRequest and initReply are the connection's INIT.
 	initRequest, initReply []byte
 
-	maxIdle      int
-	readBuffers  sync.Pool               // *readBuffer
-	replyBuffers [replyClasses]sync.Pool // *[]byte
-	ended        chan struct{}           // closed if the connection has ended or was handed over
+	maxIdle     int
+	readBuffers sync.Pool // *readBuffer
+	replies     replyPool
+	reads       devReads
+	ended       chan struct{} // closed if the connection has ended or was handed over
 
 	mu          sync.Mutex
 	workers     map[*devWorker]struct{}
@@ -64,6 +60,8 @@ type Dev struct {
 type devWorker struct {
 	small [smallRequestBytes]byte
 	buf   *readBuffer // holds the request unless that is small
+	// smallRead is set if devReads.small counts the request, and concurrent if it counts others too.
+	smallRead, concurrent bool
 
 	// Guarded by Dev.mu.
 	unique    uint64 // of the request being served, or 0
@@ -73,11 +71,14 @@ type devWorker struct {
 }
 
 func newDev(cfg Config, fs FileSystem) *Dev {
-	return &Dev{
+	d := &Dev{
 		cfg: cfg, fs: fs, server: newProtocolServer(fs, &cfg.Options),
 		maxIdle: min(max(runtime.GOMAXPROCS(0), minReaders), maxReaders),
 		workers: map[*devWorker]struct{}{}, ended: make(chan struct{}),
 	}
+	d.reads.d, d.reads.begun = d, map[uint64]*devRead{}
+	d.reads.batcher, _ = fs.(ReadBatcher)
+	return d
 }
 
 func (d *Dev) start(mount func() (int, error)) (err error) {
@@ -95,17 +96,18 @@ func (d *Dev) start(mount func() (int, error)) (err error) {
 func (d *Dev) Serve() {
 	d.Unpause()
 	<-d.ended
-	for d.interruptAll() > 0 {
+	for !d.interruptAll() {
 		time.Sleep(workerPoll)
 	}
+	d.reads.close()
 	closeDev(d.cfg.Logger, d.fd)
 	if !d.moved {
 		d.fs.OnUnmount()
 	}
 }
 
-// interruptAll interrupts the running requests, and returns the number of workers.
-func (d *Dev) interruptAll() int {
+// interruptAll interrupts the running requests, and reports whether d is idle.
+func (d *Dev) interruptAll() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for w := range d.workers {
@@ -113,31 +115,54 @@ func (d *Dev) interruptAll() int {
 			interrupt(d.server, w.unique)
 		}
 	}
-	return len(d.workers)
+	d.reads.interruptAll()
+	return d.idleLocked()
 }
+
+// idleLocked reports whether no worker runs, and no batch holds a request.
+func (d *Dev) idleLocked() bool { return len(d.workers) == 0 && d.reads.count() == 0 }
 
 // spawnLocked starts a worker. If request is not nil, the worker serves it first.
 func (d *Dev) spawnLocked(request []byte) {
 	w := &devWorker{}
-	d.workers[w] = struct{}{}
-	if request != nil {
-		w.unique, w.opcode = uniqueOf(request), opcodeOf(request)
+	if request == nil {
+		d.startWorkerLocked(w, func() {})
+		return
 	}
+	w.unique, w.opcode = uniqueOf(request), opcodeOf(request)
+	d.startWorkerLocked(w, func() { d.handle(w, request) })
+}
+
+// startWorkerLocked starts a worker that calls first before it reads.
+func (d *Dev) startWorkerLocked(w *devWorker, first func()) {
+	d.workers[w] = struct{}{}
 	go func() {
-		if request != nil {
-			d.handle(w, request)
-		}
-		for d.next(w) {
-			if request := d.read(w); request != nil {
+		first()
+		for maxIdle := d.maxIdle; d.next(w, maxIdle); {
+			maxIdle = d.maxIdle
+			switch request := d.read(w); {
+			case request == nil:
+			case w.concurrent:
+				maxIdle = d.handleConcurrentRead(w, request)
+			default:
 				d.handle(w, request)
 			}
 		}
 	}()
 }
 
+// ensureReaders starts a worker if fewer than n are reading.
+func (d *Dev) ensureReaders(n int) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.readers < n {
+		d.spawnLocked(nil)
+	}
+}
+
 // next ends a worker's request, and reports whether the worker is to read another. If it is not,
-// the worker is removed.
-func (d *Dev) next(w *devWorker) bool {
+// for example because more than maxIdle others are reading, the worker is removed.
+func (d *Dev) next(w *devWorker, maxIdle int) bool {
 	if w.buf != nil {
 		d.readBuffers.Put(w.buf)
 		w.buf = nil
@@ -148,7 +173,7 @@ func (d *Dev) next(w *devWorker) bool {
 	d.usedBytes -= w.usedBytes
 	w.unique, w.opcode, w.canceled = 0, 0, false
 	full := d.usedBytes > 0 && d.usedBytes+need > d.cfg.RequestBytes
-	if d.stopped || d.gone || d.readers > d.maxIdle || full {
+	if d.stopped || d.gone || d.readers > maxIdle || full {
 		delete(d.workers, w)
 		return false
 	}
@@ -187,8 +212,10 @@ func (d *Dev) read(w *devWorker) []byte {
 		return nil
 	}
 	w.unique, w.opcode = uniqueOf(request), opcode
+	w.smallRead = d.reads.batcher != nil && isSmallRead(opcode, request[inHeaderBytes:])
+	w.concurrent = w.smallRead && d.reads.small.Add(1) > 1
 	// A FORGET has no reply and is quick, so the kernel could flood new workers with them.
-	if d.readers == 0 && opcode != opForget && opcode != opBatchForget {
+	if d.readers == 0 && !w.concurrent && opcode != opForget && opcode != opBatchForget {
 		d.spawnLocked(nil)
 	}
 	return request
@@ -203,18 +230,42 @@ func (d *Dev) readFailedLocked(err error) {
 	close(d.ended)
 }
 
+// handleConcurrentRead gives a small READ to a batch, or else serves it. It returns the limit for
+// next. Every idle reader costs a wake-up in each burst, so only one for each busy loop remains.
+func (d *Dev) handleConcurrentRead(w *devWorker, request []byte) (maxIdle int) {
+	r := d.reads.begin(request)
+	if r != nil && r.read.Batchable() {
+		if loop, index := d.reads.pickLoop(); loop != nil {
+			if index > 0 {
+				d.ensureReaders(index)
+			}
+			loop.add(r)
+			return index
+		}
+	}
+	d.ensureReaders(1) // The READ may block, and read has not started another worker.
+	if r != nil {
+		d.reads.finish(r)
+	} else {
+		d.handle(w, request)
+	}
+	return d.maxIdle
+}
+
 // handle serves a request and writes its reply.
 func (d *Dev) handle(w *devWorker, request []byte) {
-	class := min(bits.Len(uint(max(replyDataBytes(request), 1)-1)/gofuseBlock), replyClasses-1)
-	buf, ok := d.replyBuffers[class].Get().(*[]byte)
-	if !ok {
-		buf = new(make([]byte, gofuseBlock<<class+gofuseBlock))
+	if target, ok := interruptTarget(request); ok && d.reads.interrupt(target) {
+		return // go-fuse would reply EAGAIN, and the kernel would repeat it until the READ ends.
 	}
-	defer d.replyBuffers[class].Put(buf)
-	reply := (*buf)[replyOffset:]
+	buf := d.replies.get(replyDataBytes(request))
+	defer d.replies.put(buf)
+	reply := buf.bytes()
 	n, status := 0, gofuse.EIO
 	if !mayHaveTakenEffect(request) {
 		n, status = serve(d.server, [][]byte{request}, [][]byte{reply})
+	}
+	if w.smallRead {
+		d.reads.small.Add(-1) // before the write, as in devReads.finish
 	}
 	switch {
 	case !status.Ok():
@@ -224,5 +275,5 @@ func (d *Dev) handle(w *devWorker, request []byte) {
 	case replyErrno(reply) == unix.EINTR && d.deferCanceled(w, request):
 		return
 	}
-	writeReply(d.cfg.Logger, d.fd, request, reply[:binary.LittleEndian.Uint32(reply)])
+	writeReply(d.cfg.Logger, d.fd, opcodeOf(request), reply[:binary.LittleEndian.Uint32(reply)])
 }

@@ -96,7 +96,7 @@ func (d *Dev) deferCanceled(w *devWorker, request []byte) bool {
 	return true
 }
 
-// drain stops reading, and waits until all workers have exited.
+// drain stops reading, and waits until all workers have exited and the batches are empty.
 //
 // A thread that is blocked in read(2) on /dev/fuse ignores a close. A signal makes it restart the
 // call, which then fails because of O_NONBLOCK.
@@ -110,7 +110,7 @@ func (d *Dev) drain(ctx context.Context, limit time.Duration) error {
 		if d.readers > 0 {
 			signalThreads()
 		}
-		return len(d.workers) == 0
+		return d.idleLocked()
 	})
 }
 

@@ -8,7 +8,8 @@
 // # /dev/fuse
 //
 // With [Dev], goroutines read requests from /dev/fuse and write the replies. Only Dev can pause and
-// move to another process ([Dev.Pause], [Reattach]).
+// move to another process ([Dev.Pause], [Reattach]). Concurrent small READs move to a pollLoop,
+// which fetches them together (see devReads).
 //
 // # io_uring
 //

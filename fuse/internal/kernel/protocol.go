@@ -51,6 +51,15 @@ const (
 func opcodeOf(request []byte) uint32 { return binary.LittleEndian.Uint32(request[opcodeAt:]) }
 func uniqueOf(request []byte) uint64 { return binary.LittleEndian.Uint64(request[uniqueAt:]) }
 
+// interruptTarget returns the unique number of the request that an INTERRUPT names. It returns
+// false for other requests.
+func interruptTarget(request []byte) (unique uint64, ok bool) {
+	if opcodeOf(request) != opInterrupt || len(request) < interruptBytes {
+		return 0, false
+	}
+	return binary.LittleEndian.Uint64(request[inHeaderBytes:]), true
+}
+
 // replyErrno returns the error in the header of a reply, or 0.
 func replyErrno(reply []byte) unix.Errno {
 	return unix.Errno(-int32(binary.LittleEndian.Uint32(reply[opcodeAt:])))
@@ -97,13 +106,13 @@ func logReadError(log *slog.Logger, err error) {
 }
 
 // writeReply writes the reply to a request to /dev/fuse.
-func writeReply(log *slog.Logger, fd int, request, reply []byte) {
+func writeReply(log *slog.Logger, fd int, opcode uint32, reply []byte) {
 	_, err := unix.Write(fd, reply)
 	for err == unix.EINTR {
 		_, err = unix.Write(fd, reply)
 	}
 	if err != nil && err != unix.ENOENT && err != unix.ENODEV { // The request was aborted.
-		log.Warn("cannot reply to a FUSE request", "opcode", opcodeOf(request), "err", err)
+		log.Warn("cannot reply to a FUSE request", "opcode", opcode, "err", err)
 	}
 }
 

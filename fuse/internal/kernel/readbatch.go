@@ -30,7 +30,7 @@ type Read interface {
 	Finish(interrupt <-chan struct{}) (int, gofuse.Status)
 }
 
-// ReadBatch fetches the data of Reads without blocking. Only its loop's thread calls it.
+// ReadBatch fetches the data of Reads without blocking. Its loop makes one call at a time.
 type ReadBatch interface {
 	// Add queues a batchable Read, which the batch holds until it calls Done with the tag.
 	Add(r Read, tag uint32)
@@ -59,26 +59,31 @@ const (
 	readInBytes = 40
 )
 
-// readBytes returns the size of the entry's READ, or 0 for another request.
-func (e *uringEntry) readBytes() uint32 {
-	if e.op != opRead || len(e.in[1]) < readInBytes {
+// readBytes returns the size of a READ, or 0 for another request. body follows the header.
+func readBytes(opcode uint32, body []byte) uint32 {
+	if opcode != opRead || len(body) < readInBytes {
 		return 0
 	}
-	return binary.LittleEndian.Uint32(e.in[1][readSizeAt:])
+	return binary.LittleEndian.Uint32(body[readSizeAt:])
 }
 
-func (e *uringEntry) isSmallRead() bool { return e.readBytes() > 0 && e.readBytes() <= maxBatchedRead }
+func isSmallRead(opcode uint32, body []byte) bool {
+	n := readBytes(opcode, body)
+	return n > 0 && n <= maxBatchedRead
+}
+
+func (e *uringEntry) isSmallRead() bool { return isSmallRead(e.op, e.in[1]) }
 
 // isLargeReadAhead reports whether the request is a large READ for the page cache. The reader does
 // not wait for it, and needs its CPU to copy earlier pages.
 func (e *uringEntry) isLargeReadAhead() bool {
-	return e.readBytes() >= 256<<10 && binary.LittleEndian.Uint32(e.in[1][readFlagsAt:])&gofuse.READ_LOCKOWNER == 0
+	return readBytes(e.op, e.in[1]) >= 256<<10 && binary.LittleEndian.Uint32(e.in[1][readFlagsAt:])&gofuse.READ_LOCKOWNER == 0
 }
 
-// readIn decodes the entry's READ.
-func (e *uringEntry) readIn() (in gofuse.ReadIn) {
-	le, head, body := binary.LittleEndian, e.in[0], e.in[1]
-	in.Opcode, in.Unique, in.NodeId = e.op, e.unique, le.Uint64(head[nodeAt:])
+// decodeRead decodes a READ from its header and its body.
+func decodeRead(head, body []byte) (in gofuse.ReadIn) {
+	le := binary.LittleEndian
+	in.Opcode, in.Unique, in.NodeId = opRead, uniqueOf(head), le.Uint64(head[nodeAt:])
 	in.Uid, in.Gid, in.Pid = le.Uint32(head[24:]), le.Uint32(head[28:]), le.Uint32(head[32:])
 	in.Fh, in.Offset, in.Size = le.Uint64(body), le.Uint64(body[8:]), le.Uint32(body[readSizeAt:])
 	in.ReadFlags, in.LockOwner, in.Flags = le.Uint32(body[readFlagsAt:]), le.Uint64(body[24:]), le.Uint32(body[32:])
@@ -87,10 +92,16 @@ func (e *uringEntry) readIn() (in gofuse.ReadIn) {
 
 // finishRead puts the reply to the entry's Read into the entry.
 func (e *uringEntry) finishRead(interrupt <-chan struct{}) {
-	n, status := e.read.Finish(interrupt)
-	e.read, e.replyBytes = nil, putError(e.head, e.unique, unix.Errno(status))
+	e.read, e.replyBytes = nil, putRead(e.head, e.unique, e.read, interrupt)
+}
+
+// putRead finishes a Read and writes the header of its reply. It returns the reply's length.
+func putRead(head []byte, unique uint64, r Read, interrupt <-chan struct{}) int {
+	n, status := r.Finish(interrupt)
+	size := putError(head, unique, unix.Errno(status))
 	if status.Ok() {
-		e.replyBytes += n
-		binary.LittleEndian.PutUint32(e.head, uint32(e.replyBytes))
+		size += n
+		binary.LittleEndian.PutUint32(head, uint32(size))
 	}
+	return size
 }

@@ -2,7 +2,6 @@ package kernel
 
 import (
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -178,8 +177,8 @@ func (u *uring) readDev() error {
 		case opForget, opBatchForget:
 			u.server.HandleRequest([][]byte{in}, nil)
 		case opInterrupt:
-			if n >= interruptBytes {
-				u.deliverInterrupt(binary.LittleEndian.Uint64(in[inHeaderBytes:]))
+			if target, ok := interruptTarget(in); ok {
+				u.deliverInterrupt(target)
 			}
 		default: // The queues were not ready yet, or the kernel has stopped using them.
 			u.strays <- struct{}{}
@@ -188,7 +187,7 @@ func (u *uring) readDev() error {
 				defer func() { <-u.strays }()
 				reply := make([]byte, requestBufferBytes)
 				n := u.handleAsync([][]byte{request}, reply, nil)
-				writeReply(u.cfg.Logger, u.fd, request, reply[:n])
+				writeReply(u.cfg.Logger, u.fd, opcodeOf(request), reply[:n])
 			})
 		}
 	}

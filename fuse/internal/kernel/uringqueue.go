@@ -296,7 +296,7 @@ func (t *uringThread) serveSmallRead(e *uringEntry) {
 // beginRead sets e.read if the request is a small READ that the file system can begin.
 func (q *uringQueue) beginRead(e *uringEntry) bool {
 	if q.u.batcher != nil && e.isSmallRead() {
-		in := e.readIn()
+		in := decodeRead(e.in[0], e.in[1])
 		e.read = q.u.batcher.BeginRead(in, e.payload[:in.Size])
 	}
 	return e.read != nil
