@@ -471,8 +471,8 @@ compare: deps ## compare performance with the commit BASE in TURNS alternating g
 	@TURNS=$(TURNS) hack/compare.sh "$(or $(BASE),$(error compare: set BASE to the commit to compare with))" $(TARGETS)
 
 .PHONY: figures
-figures: deps ## measure the published figures, and regenerate their tables (as root, on an idle machine; TRIAL=1 publishes nothing)
-	CGO_ENABLED=0 $(GO) build -o bin/ ./cmd/cfs ./cmd/cfs-perf
+figures: deps ## measure the published figures, and regenerate their tables; FIGURES=io-uring measures the cost of lacking it (as root, on an idle machine; TRIAL=1 publishes nothing)
+	CGO_ENABLED=0 $(GO) build -o bin/ ./cmd/cfs ./cmd/cfs-perf ./test/internal/restrict
 	@hack/figures.sh $(FIGURES_FLAGS)
 
 .PHONY: pictures

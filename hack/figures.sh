@@ -2,20 +2,30 @@
 # Measures ClaudeFS with and without TLS, JuiceFS and MooseFS if their programs are in PATH, and the
 # local disk. Then it generates the tables of the README and the manual from the record.
 #   usage: hack/figures.sh [FLAG OF cfs-perf peers...]
+# FIGURES=io-uring instead compares ClaudeFS with and without io_uring, in a record of its own.
 # CFS_DEMO_PARENT selects the disk. TRIAL=1 uses tiny sizes, and writes to bin/trial.
 set -euo pipefail
 # shellcheck source=hack/publish.sh
 source "$(dirname "${BASH_SOURCE[0]}")/publish.sh"
 
-pages=(README.md docs/reference/limits.md)
-record=$out/docs/reference/figures.json
-mounts=8 devices=(--device-size 4GiB --prewrite 512MiB)
-args=(--files 500 --runtime 4s)
+devices=(--device-size 4GiB --prewrite 512MiB)
+case ${FIGURES:=peers} in
+peers)
+  pages=(README.md docs/reference/limits.md) record=$out/docs/reference/figures.json
+  mounts=8 args=(--files 500 --runtime 4s)
+  ;;
+io-uring)
+  pages=(docs/reference/limits.md) record=$out/docs/reference/figures-io-uring.json
+  mounts=2 args=(--file 256MiB --files 300 --runtime 2s --job-scale 0.25 --tree internal --rounds 5)
+  ;;
+*) fail "unknown FIGURES \"$FIGURES\": want peers or io-uring" ;;
+esac
 if [[ -n ${TRIAL:-} ]]; then
   devices=(--device-size 1GiB)
   args=(--quick --file 16MiB --files 10 --runtime 200ms --job-scale 0.01 --tree ec)
   cp --parents -t "$out" "${pages[@]}"
 fi
+[[ $FIGURES == peers ]] || args+=(--label "$FIGURES")
 commit=$(git rev-parse --short HEAD)
 git diff --quiet HEAD -- . ':!README.md' ':!docs' || commit+=-dirty
 
@@ -74,17 +84,20 @@ add_system() {
   done
 }
 
-# mount_claudefs CLUSTER MOUNTPOINT
+# wrapper is the command that starts the servers and mounts of the next cluster.
+wrapper=()
+
+# mount_claudefs CLUSTER [FLAG...] MOUNTPOINT
 mount_claudefs() (
   # shellcheck source=/dev/null
   source "$1/env"
-  bin/cfs mount --server "$CFS_SERVER" --tls "${CFS_TLS:-on}" --identity-dir "${CFS_IDENTITY_DIR:-}" --log-file "$work/log" "$2"
+  "${wrapper[@]}" bin/cfs mount --server "$CFS_SERVER" --tls "${CFS_TLS:-on}" --identity-dir "${CFS_IDENTITY_DIR:-}" --log-file "$work/log" "${@:2}"
 )
 
-# add_claudefs NAME TLS DESCRIPTION
+# add_claudefs NAME TLS DESCRIPTION [MOUNT FLAG...]
 add_claudefs() {
-  quietly bin/cfs demo up --dir "$work/$1" --tls "$2" "${devices[@]}"
-  add_system "$1" "$3" quietly mount_claudefs "$work/$1"
+  quietly "${wrapper[@]}" bin/cfs demo up --dir "$work/$1" --tls "$2" "${devices[@]}"
+  add_system "$1" "$3" quietly mount_claudefs "$work/$1" "${@:4}"
 }
 
 add_juicefs() {
@@ -130,11 +143,19 @@ add_moosefs() {
 }
 
 add_claudefs cfs on "ClaudeFS: default settings, with TLS; three voters and 4+2, from \`cfs demo up ${devices[*]}\`"
-add_claudefs cfs-plain off "ClaudeFS without TLS: the same with \`--tls off\`"
-if installed JuiceFS juicefs redis-server redis-cli; then add_juicefs; fi
-if installed MooseFS mfsmaster mfschunkserver mfsmount mfssetgoal mfssettrashtime; then add_moosefs; fi
-mkdir "$work/local"
-args+=("local=$work/local" --describe "local=local disk")
+if [[ $FIGURES == peers ]]; then
+  add_claudefs cfs-plain off "ClaudeFS without TLS: the same with \`--tls off\`"
+  if installed JuiceFS juicefs redis-server redis-cli; then add_juicefs; fi
+  if installed MooseFS mfsmaster mfschunkserver mfsmount mfssetgoal mfssettrashtime; then add_moosefs; fi
+  mkdir "$work/local"
+  args+=("local=$work/local" --describe "local=local disk")
+else
+  # Without this check, a machine that lacks io_uring would publish three equal columns.
+  [[ $(cat /sys/module/fuse/parameters/enable_uring 2>/dev/null) == Y ]] || fail "this kernel has no FUSE over io_uring"
+  add_claudefs cfs-dev on "/dev/fuse: the same, mounted with \`--transport dev\`" --transport dev
+  wrapper=(bin/restrict -without io_uring)
+  add_claudefs cfs-no-uring on "without io_uring: default settings, but a seccomp filter denies io_uring to servers and mounts"
+fi
 
 bin/cfs-perf peers --record "$record" --commit "$commit" --scratch "$work" "${args[@]}" "$@"
 bin/cfs-perf tables "$record" "${pages[@]/#/$out/}"
