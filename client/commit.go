@@ -180,7 +180,7 @@ func (n *inode) expediteLocked() {
 // goroutine, so that the flush can still be interrupted. It unlocks n.mu meanwhile.
 func (n *inode) commitOnThreadLocked(ctx context.Context, w *commit) bool {
 	c := n.c
-	if !c.cfg.BlockThreads || w.returnsLease || c.queue.HasChanges() || !c.sessions.Idle() || w.expiringLocked() != nil {
+	if !c.cfg.BlockThreads || w.returnsLease || c.queue.HasChanges() || !c.sessions.Idle() || c.queue.GroupsSyncs() || w.expiringLocked() != nil {
 		return false
 	}
 	noWait, cancel := context.WithCancel(context.Background())

@@ -38,5 +38,6 @@
 // # Deadlines
 //
 // An entry is sent when a caller waits for it or for a dependent, when enough entries have
-// gathered to fill a command or a stripe, or at its deadline.
+// gathered to fill a command or a stripe, or at its deadline. Concurrent syncs wait briefly for
+// each other, so that they share a command.
 package commitqueue

@@ -60,6 +60,7 @@ type Entry struct {
 	added   time.Time // to Queue.order
 	after   uint64    // of a commit: the last change that it depends on
 	due     bool      // a commit that is in Queue.commits, or has been sent
+	isSync  bool      // see syncGroup
 	solo    bool      // it was refused in a batch, and is retried alone
 	err     error     // it fails without being sent
 	barrier *Barrier
@@ -115,6 +116,7 @@ type Queue struct {
 
 	closedData
 	flights
+	syncs     syncGroup
 	direct    map[cfs.Ino]int // direct commands in flight
 	directAny int             // those of them that may affect any inode
 }
@@ -194,7 +196,7 @@ func (q *Queue) Commit(e *Entry, barriers []*Barrier, covered int) bool {
 	if e.kind, e.after = kindCommit, last; len(barriers) > 0 {
 		e.after = barriers[0].after
 	}
-	if q.closed || e.Ops[len(e.Ops)-1].Kind == cfs.OpSurrender && e.after < last {
+	if q.closed || e.returnsLease() && e.after < last {
 		return false
 	}
 	for _, b := range barriers[:covered] {
@@ -219,6 +221,7 @@ func (q *Queue) Expedite(e *Entry) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if e.state == waiting {
+		e.isSync = e.after <= q.done && !e.returnsLease()
 		q.countWaiterLocked(e.after)
 		q.commitNowLocked(e)
 	}
@@ -299,6 +302,8 @@ func (e *Entry) forEachInode(fn func(cfs.Ino)) {
 		return false
 	})
 }
+
+func (e *Entry) returnsLease() bool { return e.Ops[len(e.Ops)-1].Kind == cfs.OpSurrender }
 
 // removes reports whether the entry removes a name, and adds none.
 func (e *Entry) removes() bool {

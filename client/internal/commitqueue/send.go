@@ -114,7 +114,7 @@ func (q *Queue) dispatch() (next time.Time, idle bool) {
 		}
 		unlocked(func() { q.cfg.Send(b) })
 	}
-	for _, t := range [...]time.Time{q.deadline, q.commitDeadline, q.rejoinLocked(now), poll} {
+	for _, t := range [...]time.Time{q.deadline, q.commitDeadline, q.rejoinLocked(now), q.syncs.heldUntil(now, q.commits), poll} {
 		if !t.IsZero() && (next.IsZero() || t.Before(next)) {
 			next = t
 		}
@@ -166,6 +166,9 @@ func (q *Queue) takeLocked(now time.Time) (b *Batch, overtook bool) {
 	}
 	if through == q.done && q.mayOvertakeLocked() {
 		overtook = q.overtakeLocked(b)
+	}
+	if len(b.Entries) == 0 && !q.syncs.heldUntil(now, q.commits).IsZero() {
+		return b, overtook
 	}
 	for _, e := range q.commits {
 		if !room || e.state == waiting && e.after <= through && !q.addLocked(b, e) && b.full {
@@ -243,6 +246,7 @@ func (q *Queue) beginLocked(b *Batch, through uint64) {
 		return
 	}
 	q.inFlight++
+	q.syncs.sent(b)
 	if len(b.Entries) > b.Changes {
 		q.commits = slices.DeleteFunc(q.commits, func(e *Entry) bool { return e.state != waiting })
 	}
@@ -297,6 +301,7 @@ func (b *Batch) Finish(reply *cfs.Reply, err error, done func(e *Entry, results 
 	q := b.q
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.syncs.finished(time.Now(), b, q.commits)
 	if suspect != nil {
 		suspect.solo = true
 	}
