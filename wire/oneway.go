@@ -121,7 +121,7 @@ func (w *frameWriter) post(f *outFrame) error {
 	w.writing.Add(1)
 	w.mu.Unlock()
 
-	n, err := w.try(f.buf)
+	rest, done, err := w.try(f.buf)
 	switch {
 	case err != nil:
 		w.close(err)
@@ -129,8 +129,8 @@ func (w *frameWriter) post(f *outFrame) error {
 		w.finish(f, err)
 		w.writing.Done()
 		return err
-	case n < len(f.buf):
-		f.buf = f.buf[n:]
+	case !done:
+		f.buf = rest
 		go w.proceed(f)
 		return nil
 	}
@@ -162,6 +162,9 @@ type attempt struct {
 
 // prepare finds out how to write to nc without waiting.
 func (a *attempt) prepare(nc net.Conn) {
+	if s, ok := nc.(*secured); ok {
+		nc = s.socket.Conn // A relayed connection has TLS here too, and so gets no raw connection.
+	}
 	sc, ok := nc.(syscall.Conn)
 	if !ok {
 		return
@@ -179,16 +182,24 @@ func (a *attempt) prepare(nc net.Conn) {
 	}
 }
 
-// try writes what the socket takes of b at once, and is how much that is. The
-// caller has made the writer busy.
-func (w *frameWriter) try(b []byte) (int, error) {
-	a := &w.attempt
-	if a.raw == nil {
-		return 0, nil
+// try writes as much of b as the socket takes without waiting. Unless it reports done, the caller
+// must then write rest, even if that is empty. The caller has made the writer busy.
+func (w *frameWriter) try(b []byte) (rest []byte, done bool, err error) {
+	if w.attempt.raw == nil {
+		return b, false, nil
 	}
 	if err := w.arm(); err != nil {
-		return 0, err
+		return b, false, err
 	}
+	if s, ok := w.conn.(*secured); ok {
+		return s.tryWrite(b, &w.attempt)
+	}
+	n, err := w.attempt.write(b)
+	return b[n:], n == len(b), err
+}
+
+// write returns how many bytes of b the socket has taken at once.
+func (a *attempt) write(b []byte) (int, error) {
 	a.buf = b
 	err := a.raw.Write(a.fn)
 	a.buf = nil

@@ -337,3 +337,32 @@ func BenchmarkSend(b *testing.B) {
 		}
 	}
 }
+
+// Under TLS, the sender writes a small frame itself. When the socket fills in the middle of a
+// record, Send still returns, and the rest of that record precedes the later frames.
+func TestOneWayUnderTLSNeverBlocks(t *testing.T) {
+	ca, gate := newAuthority(t), make(chan struct{})
+	h := newCollector(gate)
+	_, addr := serve(t, "tcp", ServerConfig{Handler: h, TLS: identified(t, ca, storageOf(1))})
+	c, err := dialAs(t, addr, 2, identified(t, ca, storageOf(2)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	const frames, size = 500, 50_001 // more than the socket takes before the gate opens
+	direct := 0
+	for i := range frames {
+		if err := c.Send(OpRaft, numbered(uint64(i), size)); err != nil {
+			t.Fatal(err)
+		}
+		c.w.mu.Lock()
+		if !c.w.busy {
+			direct++
+		}
+		c.w.mu.Unlock()
+	}
+	if direct == 0 || direct == frames {
+		t.Errorf("%d of %d frames were written by their sender, want those that fit in the socket", direct, frames)
+	}
+	close(gate)
+	h.expect(t, frames)
+}

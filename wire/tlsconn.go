@@ -19,6 +19,8 @@ const (
 	// bulkBytes holds 16 records, each with a header of 5 bytes and up to 256 bytes of expansion.
 	// It fits in a core's L2 cache.
 	bulkBytes = 16 * (5 + recordBytes + 256)
+	// maxTryBytes bounds the data that tryWrite encrypts on its caller's goroutine.
+	maxTryBytes = 4 * recordBytes
 )
 
 // The pools are shared, so that an idle connection holds none of their buffers.
@@ -76,6 +78,17 @@ func (s *secured) write(parts net.Buffers, steady bool) error {
 	return s.socket.endWrite(s.encrypt(parts))
 }
 
+// tryWrite is frameWriter.try for TLS. A record cannot be taken back once it is encrypted, so the
+// socket keeps the ciphertext that it could not send, and the next write begins with it.
+func (s *secured) tryWrite(p []byte, a *attempt) (rest []byte, done bool, err error) {
+	if len(p) > maxTryBytes || !s.socket.tryBeginWrite() {
+		return p, false, nil
+	}
+	_, err = s.Conn.Write(p)
+	done, err = s.socket.tryEndWrite(err, a)
+	return p[len(p):], done, err
+}
+
 // encrypt passes the parts to crypto/tls so that all records but the last are full. It copies only
 // the records that span several parts.
 func (s *secured) encrypt(parts net.Buffers) (err error) {
@@ -127,7 +140,8 @@ type tlsSocket struct {
 	mu       sync.Mutex
 	out      *[bulkBytes]byte // collects the records of a large write; nil otherwise
 	outBytes int
-	steady   bool // see writeSteadily
+	unsent   []byte // the end of the records of a tryWrite
+	steady   bool   // see writeSteadily
 	err      error
 	part     [1][]byte // with vec, spares send an allocation
 	vec      net.Buffers
@@ -182,14 +196,47 @@ func (s *tlsSocket) endWrite(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.out == nil {
+		if err == nil {
+			err = s.sendUnsentLocked() // The message may be empty.
+		}
 		return err
 	}
 	if err == nil {
 		err = s.sendLocked(s.out[:s.outBytes])
 	}
+	s.releaseOutputLocked()
+	return err
+}
+
+func (s *tlsSocket) releaseOutputLocked() {
 	bulkPool().Put(s.out)
 	s.out, s.outBytes = nil, 0
-	return err
+}
+
+// tryBeginWrite starts a message whose records are buffered until tryEndWrite. It returns false if
+// the reader holds the lock, because it may be blocked in the write of an alert.
+func (s *tlsSocket) tryBeginWrite() bool {
+	if !s.mu.TryLock() {
+		return false
+	}
+	defer s.mu.Unlock()
+	s.out = bulkPool().Get().(*[bulkBytes]byte)
+	return true
+}
+
+// tryEndWrite is endWrite without waiting. It reports whether the socket has taken all records.
+func (s *tlsSocket) tryEndWrite(err error, a *attempt) (done bool, _ error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer s.releaseOutputLocked()
+	records := s.out[:s.outBytes]
+	if err := cmp.Or(err, s.countLocked(records)); err != nil {
+		return false, err
+	}
+	var n int
+	n, s.err = a.write(records)
+	s.unsent = append([]byte(nil), records[n:]...)
+	return n == len(records), s.err
 }
 
 // Write implements net.Conn.
@@ -212,12 +259,30 @@ func (s *tlsSocket) Write(p []byte) (n int, err error) {
 
 // sendLocked writes to the socket. An error is final, because a part of a record may be missing.
 func (s *tlsSocket) sendLocked(records []byte) error {
+	if err := cmp.Or(s.sendUnsentLocked(), s.countLocked(records)); err != nil {
+		return err
+	}
+	return s.transmitLocked(records)
+}
+
+// countLocked adds records to the bytes sent, and returns an error if they must not be sent.
+func (s *tlsSocket) countLocked(records []byte) error {
 	if s.err == nil && s.sent.Add(int64(len(records))) > s.limit {
 		s.err = errKeyLimit
 	}
-	if s.err != nil {
+	return s.err
+}
+
+func (s *tlsSocket) sendUnsentLocked() error {
+	records := s.unsent
+	if len(records) == 0 || s.err != nil {
 		return s.err
 	}
+	s.unsent = nil
+	return s.transmitLocked(records)
+}
+
+func (s *tlsSocket) transmitLocked(records []byte) error {
 	s.part[0], s.vec = records, s.part[:]
 	if relay, ok := s.Conn.(*secured); ok {
 		s.err = relay.write(s.vec, s.steady)
