@@ -27,7 +27,7 @@ func (t *tx) storeACL(n *schema.Inode, name string, a perm.ACL) {
 		return
 	}
 	n.Flags |= schema.ACLFlag(name)
-	t.set(schema.XattrKey(n.Ino, name), schema.EncodeBytes(a.Encode()))
+	t.storeXattr(n, name, a.Encode())
 }
 
 // setACL sets an ACL. An access ACL also sets the mode, and is not stored if it is equivalent to

@@ -177,7 +177,7 @@ func (t *tx) setValue(n *schema.Inode, op *cfs.Op) cfs.Kind {
 	case !t.xattrFits(n.Ino, op.Name, len(op.Value)):
 		return cfs.NoSpace
 	}
-	t.set(key, schema.EncodeBytes(op.Value))
+	t.storeXattr(n, op.Name, op.Value)
 	return cfs.KindOK
 }
 

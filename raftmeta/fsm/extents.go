@@ -65,8 +65,7 @@ func (t *tx) putRow(n *schema.Inode, x *cfs.Extent) {
 		t.stripes.unref(x)
 		return
 	}
-	t.set(schema.ExtentKey(n.Ino, n.MapAt(x.Off), x.End()), t.Encode().Extent(x))
-	n.Stored += x.Len
+	t.storeExtent(n, x)
 }
 
 // CountUsage counts what groups hold in a state of before that was kept. It does

@@ -31,6 +31,7 @@ func (t *tx) storeInode(n *schema.Inode) {
 		t.owners.charge(n)
 		t.charge(n)
 	}
+	dropStaleHints(n)
 	n.MarkStored()
 	t.set(schema.InodeKey(n.Ino), t.Encode().Inode(n))
 }

@@ -37,6 +37,10 @@ func checkWrites(c *command) {
 		case schema.PrefixInode:
 			n, _ := schema.DecodeInode(val)
 			invariants.Check(n.Ino == schema.InoAt(key, 1) && n.Gen <= c.Index && int64(n.Stored) >= 0 && (!n.IsDir() || n.Nlink >= 2), "inode %+v at index %d", n, c.Index)
+			invariants.Check(n.Hints == 0 || level >= cfs.LevelContainment, "inode %d has hints at feature level %d", n.Ino, level)
+		case schema.PrefixXattr:
+			n, ok := c.inode(schema.InoAt(key, 1))
+			invariants.Check(!ok || n.Hints&schema.NoXattrs == 0, "the inode of attribute %q is marked as having none", key)
 		case schema.PrefixVolume:
 			v, _ := schema.DecodeVolume(val)
 			invariants.Check(int64(v.Bytes) >= 0 && int64(v.Inodes) >= 0 && (v.Snapshots == 0) == (v.Newest == 0), "volume %+v", v)

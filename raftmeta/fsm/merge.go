@@ -140,6 +140,9 @@ func (mg *merger) mergeInto(n *schema.Inode) cfs.Kind {
 	if s.Content != nil {
 		n.ContentGen = mg.Index
 	}
+	if len(s.Xattrs) > 0 {
+		n.Hints &^= schema.NoXattrs // They are set after the inode is stored.
+	}
 	mg.touch(n)
 	for i := range s.Xattrs {
 		if k := mg.mergeXattr(n, &s.Xattrs[i], s.Force); k != cfs.KindOK {
@@ -184,7 +187,7 @@ func (mg *merger) mergeContent(n *schema.Inode, op *cfs.Op, c *repl.Content) cfs
 	n.Size = c.Size
 	if mg.dropDigest(n); len(c.Digest) > 0 {
 		n.Flags |= schema.HasDigest
-		mg.set(schema.XattrKey(n.Ino, cfs.XattrDigest), schema.EncodeBytes(c.Digest))
+		mg.storeXattr(n, cfs.XattrDigest, c.Digest)
 	}
 	return mg.putExtents(n, op.Extents)
 }
@@ -205,7 +208,7 @@ func (mg *merger) mergePermissions(n *schema.Inode, p *repl.Permissions, force b
 			mg.del(schema.XattrKey(n.Ino, name))
 		default:
 			n.Flags |= schema.ACLFlag(name)
-			mg.set(schema.XattrKey(n.Ino, name), schema.EncodeBytes(value))
+			mg.storeXattr(n, name, value)
 		}
 	}
 	set(cfs.XattrACLAccess, old.AccessACL, p.AccessACL)
@@ -232,7 +235,7 @@ func (mg *merger) mergeXattr(n *schema.Inode, x *repl.Xattr, force bool) cfs.Kin
 	case x.Removed:
 		mg.del(schema.XattrKey(n.Ino, x.Name))
 	default:
-		mg.set(schema.XattrKey(n.Ino, x.Name), schema.EncodeBytes(x.Value))
+		mg.storeXattr(n, x.Name, x.Value)
 	}
 	return cfs.KindOK
 }

@@ -138,7 +138,7 @@ func (t *tx) newInode(op *cfs.Op, dir *schema.Inode) (*schema.Inode, cfs.Kind) {
 	if k := t.mayCreateIn(dir, op); k != cfs.KindOK {
 		return nil, k
 	}
-	n := &schema.Inode{Born: t.Index}
+	n := &schema.Inode{Born: t.Index, Hints: t.birthHints()}
 	n.Attr = cfs.Attr{Mode: op.Attr.Mode & (cfs.ModeType | cfs.ModePerm), Nlink: 1, UID: op.Attr.UID, GID: op.Attr.GID,
 		Volume: dir.Volume, Map: 1, AtimeNS: t.Now, MtimeNS: t.Now, CtimeNS: t.Now, BtimeNS: t.Now}
 	if op.Mask != 0 && t.Level() >= cfs.LevelObjects {

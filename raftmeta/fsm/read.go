@@ -193,7 +193,7 @@ func (qr *querier) lookup(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 	if k != cfs.KindOK {
 		return k
 	}
-	a.Attr, a.NoXattrs = n.Attr, q.OpenListed > 0 && !qr.hasXattrs(n.Ino, n.Ino)
+	a.Attr, a.NoXattrs = n.Attr, q.OpenListed > 0 && !qr.inodeHasXattrs(n, n.Ino)
 	return cfs.KindOK
 }
 

@@ -80,7 +80,7 @@ func (qr *querier) addAttrs(entries []cfs.Dirent) {
 			qr.Corrupt(schema.InodeKey(e.Ino))
 			return
 		}
-		e.Attr, e.NoXattrs = &n.Attr, !qr.hasXattrs(e.Ino, sorted[len(sorted)-1].Ino)
+		e.Attr, e.NoXattrs = &n.Attr, !qr.inodeHasXattrs(n, sorted[len(sorted)-1].Ino)
 	}
 }
 

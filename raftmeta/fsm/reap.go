@@ -34,10 +34,12 @@ func (t *tx) destroy(n *schema.Inode) {
 	t.owners.discharge(n)
 	t.discharge(n)
 	t.del(schema.InodeKey(n.Ino))
-	t.del(schema.TargetKey(n.Ino))
+	if n.Mode&cfs.ModeType == cfs.ModeSymlink {
+		t.del(schema.TargetKey(n.Ino))
+	}
 	t.AddCounter(schema.Inodes, ^uint64(0))
 	t.locks.releaseAll(schema.LocksOfInode, uint64(n.Ino))
-	if t.hasXattrs(n.Ino, n.Ino+xattrLookahead) && !t.dropXattrs(n.Ino, t.reapableOf(reapAtOnce)) {
+	if t.inodeHasXattrs(n, n.Ino+xattrLookahead) && !t.dropXattrs(n.Ino, t.reapableOf(reapAtOnce)) {
 		t.queueMap(n.Ino, schema.XattrMap)
 	}
 	if n.Cut == 0 && t.dropSoleRow(n) {
@@ -49,18 +51,22 @@ func (t *tx) destroy(n *schema.Inode) {
 	}
 }
 
-// dropSoleRow deletes the extent of a file that has just one, which ends at its size. It reports whether
-// the file has no extent left. A point lookup is cheaper than a scan, and most files are small.
+// dropSoleRow deletes the extent of a file that has just one, if that is known or ends at its size.
+// It reports whether the file has no extent left. A point lookup is cheaper than a scan, and most
+// files are small.
 func (t *tx) dropSoleRow(n *schema.Inode) bool {
 	if n.Stored == 0 {
 		return true
 	}
-	key := schema.ExtentKey(n.Ino, n.Map, n.Size)
-	x, ok := txn.Load(&t.View, key, func(v []byte) (cfs.Extent, bool) { return schema.DecodeExtent(n.Size, v) })
-	if !ok || x.Len != n.Stored {
-		return false
+	x := cfs.Extent{Len: n.Stored, Kind: cfs.ExtentInline}
+	if n.Hints&schema.SoleInline == 0 {
+		var ok bool
+		x, ok = txn.Load(&t.View, schema.ExtentKey(n.Ino, n.Map, n.Size), func(v []byte) (cfs.Extent, bool) { return schema.DecodeExtent(n.Size, v) })
+		if !ok || x.Len != n.Stored {
+			return false
+		}
 	}
-	t.del(key)
+	t.del(schema.ExtentKey(n.Ino, n.Map, x.End())) // Snapshots and the outbox read it, if they need it.
 	t.stripes.unref(&x)
 	t.reaped++
 	return true

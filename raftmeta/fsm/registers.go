@@ -75,7 +75,7 @@ func (vw *view) xattrRegister(n *schema.Inode, name string) repl.Xattr {
 
 // xattrRegisters returns the registers of the extended attributes that an inode has, by name.
 func (vw *view) xattrRegisters(n *schema.Inode) (all []repl.Xattr) {
-	if vw.hasXattrs(n.Ino, n.Ino+xattrLookahead) {
+	if vw.inodeHasXattrs(n, n.Ino+xattrLookahead) {
 		for _, key := range vw.AllKeys(schema.XattrKey(n.Ino, "")) {
 			if name := string(key[9:]); !repl.IsPermissionXattr(name) && name != cfs.XattrDigest {
 				all = append(all, vw.xattrRegister(n, name))

@@ -92,6 +92,7 @@ func (t *tx) useStage(n *schema.Inode, version cfs.Version) cfs.Kind {
 		t.dropMap(n.Ino, n.HighMap)
 	}
 	n.Map, n.Stored, n.Cut, n.HighMap = s.Map, s.Stored, 0, 0
+	n.Hints &^= schema.SoleInline
 	return cfs.KindOK
 }
 

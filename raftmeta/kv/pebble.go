@@ -233,8 +233,9 @@ func next(it *pebble.Iterator, rows int) bool {
 
 // getter reads single keys into a buffer that the next read reuses.
 type getter struct {
-	dir string
-	buf []byte
+	dir     string
+	buf     []byte
+	cursors cursors
 }
 
 func (g *getter) take(v []byte, closer interface{ Close() error }, err error) ([]byte, bool, error) {
@@ -269,8 +270,7 @@ func (b *pebbleBatch) Get(key []byte) ([]byte, bool, error) {
 		b.s.recent.met(b.s.recent.add(key), nil, false)
 		return nil, false, nil
 	}
-	val, closer, err := b.s.db.Get(key)
-	v, ok, err := b.take(val, closer, err)
+	v, ok, err := b.get(b.s.db, key)
 	if err != nil {
 		return nil, false, err
 	}
@@ -331,6 +331,7 @@ func (b *pebbleBatch) Commit() error {
 	if err := b.s.settle(); err != nil {
 		return err
 	}
+	b.cursors.close() // They lack the settled rows, which age may now drop from recent.
 	r.age()
 	return nil
 }
@@ -354,6 +355,7 @@ func (b *pebbleBatch) emptyOwn() {
 
 func (b *pebbleBatch) Close() error {
 	b.spare.replace(nil, 0)
+	b.cursors.close()
 	for _, c := range b.own {
 		b.s.recent.undo(c)
 	}

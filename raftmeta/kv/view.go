@@ -60,8 +60,7 @@ func (v *pebbleView) Get(key []byte) ([]byte, bool, error) {
 	if v.err != nil {
 		return nil, false, v.err
 	}
-	val, closer, err := v.s.Get(key)
-	return v.take(val, closer, err)
+	return v.get(v.s.Snapshot, key)
 }
 
 func (v *pebbleView) Scan(lo, hi []byte, fn func(k, v []byte) (bool, error)) error {
@@ -86,6 +85,7 @@ func (v *pebbleView) Close() error {
 	for i := range v.spares {
 		v.spares[i].replace(nil, 0)
 	}
+	v.cursors.close()
 	s := v.s
 	v.s = nil // A second Close must not release another view's reference.
 	s.release()

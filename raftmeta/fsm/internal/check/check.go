@@ -151,6 +151,9 @@ func (c *checker) dependents() {
 		}
 		if i := schema.InoAt(k, 1); i != last {
 			last, known = i, c.isQueued(i, schema.XattrMap) != c.has(schema.InodeKey(i))
+			if n, ok := lookup(c, schema.InodeKey(i), schema.DecodeInode); ok && n.Hints&schema.NoXattrs != 0 {
+				c.fault("inode %d has extended attributes, but is flagged as having none", i)
+			}
 		}
 		b, ok := schema.DecodeBytes(v)
 		if !ok || !known {

@@ -144,6 +144,9 @@ func (c *checker) extents(fn func(reference)) {
 			}
 			file = next
 		}
+		if n := file.node; n != nil && n.Hints&schema.SoleInline != 0 && (x.Kind != cfs.ExtentInline || x.Off != 0 || x.Len != n.Stored) {
+			c.fault("inode %d is flagged as having one inline extent, but has another at offset %d", ino, x.Off)
+		}
 		c.row(file, &x)
 	})
 	leave()

@@ -129,6 +129,9 @@ func (c *checker) inode(n *schema.Inode) {
 	if n.Flags&schema.HasDigest != 0 && !c.has(schema.XattrKey(n.Ino, cfs.XattrDigest)) {
 		c.fault("inode %d is flagged as having a digest, which is missing", n.Ino)
 	}
+	if n.Hints != 0 && c.level < cfs.LevelContainment || n.Hints&schema.SoleInline != 0 && (n.Stored == 0 || n.Cut > 0) {
+		c.fault("inode %d: hints %d contradict its other fields or the feature level", n.Ino, n.Hints)
+	}
 	if n.Nlink == 0 && !c.state.AnyKey(schema.Key(schema.PrefixHold, uint64(n.Ino))) {
 		c.fault("inode %d has no name and is not held open", n.Ino)
 	}

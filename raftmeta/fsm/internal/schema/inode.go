@@ -8,7 +8,8 @@ type Inode struct {
 	Parent cfs.Ino // of a directory
 	Stored uint64  // bytes of its extent rows, including dead ones above the cut
 
-	Flags   uint8  // see inodeFlags
+	Flags   uint8 // see inodeFlags
+	Hints   Hints
 	HighMap uint32 // map of the rows at and above the cut
 	Cut     uint64 // offset of an unfinished truncation, or 0
 
@@ -51,6 +52,18 @@ const (
 	inodeFlags = HasACL | HasDefaultACL | Linkable | HasDigest
 )
 
+// Hints are facts about an inode's other rows, from cfs.LevelContainment on. A hint that is not set
+// means that the fact is unknown.
+type Hints uint8
+
+const (
+	// NoXattrs marks an inode without extended attributes.
+	NoXattrs Hints = 1 << iota
+	// SoleInline marks a file whose only extent is inline, and covers its first Stored bytes.
+	SoleInline
+	allHints = NoXattrs | SoleInline
+)
+
 // ACLFlag returns the inode flag for the name of an ACL attribute, and 0 for other names.
 func ACLFlag(name string) uint8 {
 	switch name {
@@ -64,6 +77,7 @@ func ACLFlag(name string) uint8 {
 
 // Flags that are not in Inode.Flags. Most only say which parts a record has.
 const (
+	hasHints   uint8 = 1 << 4
 	isScratch  uint8 = 1 << 5
 	isExtended uint8 = 1 << 6
 	isCut      uint8 = 1 << 7
@@ -125,8 +139,12 @@ func (e *Encoder) Inode(n *Inode) []byte {
 	e.attr(&n.Attr)
 	e.u64(uint64(n.Parent))
 	e.u64(n.Stored)
-	if flags := n.Flags | FlagIf(n.Cut > 0, isCut) | FlagIf(n.Extended, isExtended) | FlagIf(n.Scratch, isScratch); flags != 0 {
+	flags := n.Flags | FlagIf(n.Hints != 0, hasHints) | FlagIf(n.Cut > 0, isCut) | FlagIf(n.Extended, isExtended) | FlagIf(n.Scratch, isScratch)
+	if flags != 0 {
 		e.u8(flags)
+	}
+	if n.Hints != 0 {
+		e.u8(uint8(n.Hints))
 	}
 	if n.Cut > 0 {
 		e.u32(n.HighMap)
@@ -176,7 +194,11 @@ func DecodeInode(b []byte) (*Inode, bool) {
 	n := &Inode{Attr: d.attr(), Parent: cfs.Ino(d.u64()), Stored: d.u64()}
 	if len(d.b) > 0 {
 		flags := d.u8()
-		n.Flags, n.Scratch = flags&^(isCut|isExtended|isScratch), flags&isScratch != 0
+		n.Flags, n.Scratch = flags&^(hasHints|isCut|isExtended|isScratch), flags&isScratch != 0
+		if flags&hasHints != 0 {
+			n.Hints = Hints(d.u8())
+			d.bad = d.bad || n.Hints == 0 || n.Hints&^allHints != 0
+		}
 		if flags&isCut != 0 {
 			n.HighMap, n.Cut = d.u32(), d.u64()
 			d.bad = d.bad || n.Cut == 0
