@@ -205,6 +205,9 @@ func (l *Leader) try(ctx context.Context, addr string, q leaderRequest) (sent bo
 		// Nor must one that is throttled: a follower would drop the acknowledgements of recalls.
 		_, answered := errors.AsType[*RemoteError](err)
 		waits = waits || (q.op == OpCommand || q.op == OpQuery) && kind == cfs.Overloaded && answered && !isRefusal(err)
+		// A serial connection has no other replies that would show a live leader. The heartbeats and
+		// the next attempt use a shared one, and find out.
+		waits = waits || q.started != nil && q.started.stalled
 		// A cancellation says nothing about the server either.
 		if !waits && !errors.Is(ctx.Err(), context.Canceled) {
 			l.Failover(addr, err)

@@ -56,6 +56,20 @@ func TestLeaderCallLeavesHungServer(t *testing.T) {
 	}
 }
 
+// A serial connection cannot tell a hung leader from one that holds the request for another client's
+// lease. A caller that turned to a follower at once would lose its acknowledgements of recalls.
+func TestLeaderCallRetriesStalledRequestOnSharedConnection(t *testing.T) {
+	s, cfg := newScriptedServers(t, "hang ok")
+	cfg.StallTimeout = 100 * time.Millisecond
+	awaitIdleSerial(t, cfg.Pool, s.addrs[0])
+	unsure, err := NewLeader(cfg).Start(t.Context(), OpQuery, &wirepb.Query{}, nil).Wait(t.Context())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err != nil || !unsure || s.asked != "aab" {
+		t.Errorf("unsure %v, error %v, asked %q; want true, nil and the first server twice before the second", unsure, err, s.asked)
+	}
+}
+
 func awaitIdleSerial(t *testing.T, p *Pool, addr string) {
 	t.Helper()
 	if _, err := p.Conn(t.Context(), addr); err != nil {

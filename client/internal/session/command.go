@@ -191,12 +191,13 @@ func (m *Manager) send(ctx context.Context, k *Command) (reply *cfs.Reply, unsur
 	case k.call != nil:
 		unsure, err = k.call.Wait(ctx)
 		k.call = nil
+		m.noteResponse(start, err)
 	case k.withdrawn:
-		unsure, err = m.Leader.Call(ctx, wire.OpCommand, wire.CommandToPB(cmd.Withdrawal()), &k.reply)
+		unsure, err = m.Call(ctx, wire.OpCommand, wire.CommandToPB(cmd.Withdrawal()), &k.reply)
 	default:
-		unsure, err = m.Leader.Call(ctx, wire.OpCommand, wire.CommandToPB(cmd), &k.reply)
+		unsure, err = m.request(ctx, wire.OpCommand, wire.CommandToPB(cmd), &k.reply)
 	}
-	if m.noteResponse(start, err); err != nil {
+	if err != nil {
 		return nil, unsure, err
 	}
 	reply, err = wire.ReplyFromPB(&k.reply)

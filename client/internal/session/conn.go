@@ -41,6 +41,8 @@ type Config struct {
 	DataConns int
 	Traces    *optrace.Recorder
 	Logger    *slog.Logger
+
+	BlockThreads bool
 }
 
 // Conn is the connection to a cluster. It follows the leader, and keeps the cluster map.
@@ -53,6 +55,7 @@ type Conn struct {
 	ctx            context.Context
 	cfg            Config
 	log            *slog.Logger
+	serial         serialRun
 	revoked        atomic.Pointer[map[string]bool] // key IDs from the newest map
 	outageLoggedNS atomic.Int64                    // Unix time, or 0 if there is no outage
 }
@@ -108,10 +111,28 @@ func (c *Conn) Call(ctx context.Context, op wire.Op, req, resp proto.Message) (u
 	return unsure, err
 }
 
+// request is Call for a query or a command, which a program usually waits for.
+func (c *Conn) request(ctx context.Context, op wire.Op, req, resp proto.Message) (unsure bool, err error) {
+	if !c.cfg.BlockThreads {
+		return c.Call(ctx, op, req, resp)
+	}
+	start := time.Now()
+	inRun := c.serial.begin(start)
+	defer func() { c.serial.end(time.Now()) }()
+	if !inRun || proto.Size(req) > maxSerialRequestBytes {
+		return c.Call(ctx, op, req, resp)
+	}
+	call := c.Leader.Start(ctx, op, req, resp)
+	call.Poll(serialWait)
+	unsure, err = call.Wait(ctx)
+	c.noteResponse(start, err)
+	return unsure, err
+}
+
 // Query sends a query to the leader. For a refusal it returns both the answer and an error.
 func (c *Conn) Query(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 	var pb wirepb.Answer
-	if _, err := c.Call(ctx, wire.OpQuery, wire.QueryToPB(q), &pb); err != nil {
+	if _, err := c.request(ctx, wire.OpQuery, wire.QueryToPB(q), &pb); err != nil {
 		return nil, err
 	}
 	a, err := wire.AnswerFromPB(&pb)
