@@ -56,7 +56,7 @@ func TestLeaderCallLeavesHungServer(t *testing.T) {
 	}
 }
 
-// A serial connection cannot tell a hung leader from one that holds the request for another client's
+// A serial connection cannot tell a hung leader from one that holds the request for a recalled
 // lease. A caller that turned to a follower at once would lose its acknowledgements of recalls.
 func TestLeaderCallRetriesStalledRequestOnSharedConnection(t *testing.T) {
 	s, cfg := newScriptedServers(t, "hang ok")
