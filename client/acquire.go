@@ -108,6 +108,13 @@ func (a *acquirePolicy) isShared(dir cfs.Ino, now int64) bool {
 	return isRecent(a.shared, dir, now, contestedFor)
 }
 
+// isContested reports whether another client has recently needed a directory.
+func (a *acquirePolicy) isContested(dir cfs.Ino, now int64) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return isRecent(a.contested, dir, now, contestedFor)
+}
+
 // noteChange records a change. It reports whether the directory is uncontended, and whether it was
 // changed recently.
 func (a *acquirePolicy) noteChange(dir cfs.Ino, now int64) (free, again bool) {
@@ -150,17 +157,23 @@ func (wb *writeBehind) changesAlone(dir cfs.Ino) bool {
 	return !known || last.alone && wb.leases.Now()-last.at < int64(contestedFor)
 }
 
+// mayRequest reports whether the client could use a directory's exclusive lease, and lacks it.
+func (wb *writeBehind) mayRequest(dir cfs.Ino) bool {
+	// Every client uses the root.
+	if !wb.cfg.WriteBehind || dir == cfs.RootIno || !wb.exclusive.mayHold(cfs.ModeDir) || wb.exclusive.isCrowded() {
+		return false
+	}
+	n := wb.inodes.find(dir)
+	return (n == nil || !n.leaseOutstanding()) && !wb.policy.isRecalled(dir)
+}
+
 // mayAcquire reports whether to acquire the directory that op changes. That pays if the next changes
 // can be made in memory: all entries are cached, or cached entries are being removed one after another.
 // If the directory is changed repeatedly and its entries are not cached, mayAcquire reads them. If
 // others change it too, the request is for a time slice, and the leader judges whether that pays.
 func (wb *writeBehind) mayAcquire(ctx context.Context, op *cfs.Op) (acquire, slice bool) {
 	dir := op.Dir
-	// Every client uses the root.
-	if !wb.cfg.WriteBehind || op.Kind == cfs.OpRename && op.NewDir != dir || dir == cfs.RootIno || !wb.exclusive.mayHold(cfs.ModeDir) || wb.exclusive.isCrowded() {
-		return false, false
-	}
-	if n := wb.inodes.find(dir); n != nil && n.leaseOutstanding() || wb.policy.isRecalled(dir) {
+	if op.Kind == cfs.OpRename && op.NewDir != dir || !wb.mayRequest(dir) {
 		return false, false
 	}
 	free, again := wb.policy.noteChange(dir, wb.leases.Now())

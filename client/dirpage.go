@@ -5,10 +5,11 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/metacache"
+	"github.com/claudefs/claudefs/client/internal/prefetch"
 )
 
 // dirPage is the number of entries that a listing fetches at a time.
-const dirPage = 1024
+const dirPage = prefetch.PageEntries
 
 // attrMode says which attributes are fetched with a page.
 type attrMode uint8
@@ -43,7 +44,7 @@ func (c *Client) fetchPage(ctx context.Context, q *cfs.Query) (*metacache.Page, 
 // cachePage caches the answer to a listing, and prefetches up to dataBytes of its opened files.
 func (c *Client) cachePage(q *cfs.Query, a *cfs.Answer, g metacache.Grant, dataBytes uint64) *metacache.Page {
 	p := &metacache.Page{After: metacache.Pos{Order: metacache.ByName, Name: q.Name}, Entries: a.Entries, More: a.More && len(a.Entries) > 0,
-		Parent: a.Dir.Ino, Gen: a.Attr.Gen, Grant: g}
+		Parent: a.Dir.Ino, Gen: a.Attr.Gen, CtimeNS: a.Attr.CtimeNS, Grant: g}
 	if a.ByCookie {
 		p.After.Order, p.After.Key = metacache.ByCookie, q.Off
 	}
@@ -73,7 +74,7 @@ func (c *Client) readPage(ctx context.Context, dir cfs.Ino, after metacache.Pos,
 	if !ok {
 		q := pageQuery(dir, after, dirPage, mode)
 		if after.IsStart() {
-			q.OpenListed = c.openAhead.withListing()
+			q.OpenListed = uint32(c.prefetcher.OpensPerListing())
 		}
 		var err error
 		if p, err = c.fetchPage(ctx, q); err != nil {
@@ -117,19 +118,17 @@ func (c *Client) sortPages(ctx context.Context, dir cfs.Ino, after metacache.Pos
 	}
 }
 
-// listPage is readPage for a program's listing, from which the prefetchers predict its next steps.
+// listPage is readPage for a program's listing, from which the prefetcher predicts its next steps.
 func (c *Client) listPage(ctx context.Context, dir cfs.Ino, after metacache.Pos, mode attrMode) (*metacache.Page, error) {
 	if after.IsStart() {
-		c.dirAhead.await(ctx, dir)
+		awaitPrefetch(ctx, c.prefetcher.Listing(dir))
 	}
 	p, err := c.readPage(ctx, dir, after, mode)
 	if err != nil {
 		return nil, err
 	}
-	c.openAhead.listed(p)
-	c.statAhead.listed(dir, p)
-	if after.IsStart() {
-		c.prefetchDirs(dir, p)
-	}
+	queries, ready := c.prefetcher.Listed(dir, p, c.leases.Now())
+	c.prefetchInBackground(queries)
+	awaitPrefetch(ctx, ready)
 	return p, nil
 }

@@ -82,7 +82,7 @@ func (s *DirStream) load(ctx context.Context, after metacache.Pos, withAttrs boo
 	case after.IsStart():
 		// Most directories fit one page, and most listings are followed by a stat of each entry. The
 		// kernel always asks for attributes here, so that is no reason to recall other clients' leases.
-		mode = s.c.foreignRemovals.firstPageMode(s.c.leases.Now())
+		mode = s.c.firstPageMode()
 	case withAttrs:
 		mode = recallAttrs
 	}

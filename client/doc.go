@@ -44,7 +44,7 @@
 //	internal/commitqueue  the order and batching of commits
 //	internal/session      connections, commands, heartbeats, lease expiry, space reservations
 //	internal/metacache    attributes, entries and listings under leases
-//	internal/nameseq      prediction of numbered names
+//	internal/prefetch     prediction of the metadata and leases that programs need next
 //	internal/stripeio     erasure-coded reads and writes
 //	internal/locks        fcntl and flock locks
 //	internal/restripe     background restriping

@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/client/internal/commitqueue"
 	"github.com/claudefs/claudefs/client/internal/locks"
 	"github.com/claudefs/claudefs/client/internal/metacache"
+	"github.com/claudefs/claudefs/client/internal/prefetch"
 	"github.com/claudefs/claudefs/client/internal/restripe"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
@@ -30,9 +31,9 @@ const (
 	MaxFrontEndTTL = keepMost
 	MaxLockWaits   = locks.MaxWaits
 	MaxOutstanding = session.MaxOutstanding
-	MaxStride      = maxStride
+	MaxStride      = prefetch.WalkStride
 	MaxWindowRows  = restripe.MaxWindowRows
-	MinStatWindow  = minStatWindow
+	MinStatWindow  = prefetch.MinAttrWindow
 	OvertakeAfter  = commitqueue.OvertakeAfter
 	RestripePage   = restripe.PageWindows
 )
@@ -73,8 +74,18 @@ func QueryXattr(ctx context.Context, c *Client, i cfs.Ino, name string) error {
 	return err
 }
 
-func MaximizeOpenAhead(c *Client)   { c.openAhead.by[metacache.ByCookie].many = cfs.MaxAhead }
-func OpensPerListing(c *Client) int { return int(c.openAhead.withListing()) }
+func MaximizeOpenAhead(c *Client) {
+	page := &metacache.Page{More: true}
+	for i := range cfs.Ino(8) {
+		page.Entries = append(page.Entries, cfs.Dirent{Ino: nobody - i, Mode: cfs.ModeRegular})
+	}
+	c.prefetcher.Read(nobody, page)
+	for _, e := range page.Entries {
+		c.prefetcher.Opening(e.Ino)
+	}
+}
+
+func OpensPerListing(c *Client) int { return c.prefetcher.OpensPerListing() }
 
 // The inode table.
 

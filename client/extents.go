@@ -39,7 +39,7 @@ func (n *inode) extentsAt(ctx context.Context, off uint64) (extentCache, error) 
 	if !ok {
 		// Of an inode that is known to be open the leader need not be told again, which would wait for a command that takes
 		// its name. That may wait for pages of the kernel, and those for this.
-		return n.loadExtents(ctx, off, !n.registered.Load(), n.c.local.uncached(n.c.openAhead.next(n.ino), true)...)
+		return n.loadExtents(ctx, off, !n.registered.Load(), n.c.local.uncached(n.c.prefetcher.Following(n.ino), true)...)
 	}
 	return x, nil
 }

@@ -56,17 +56,14 @@ func (c *Client) Open(ctx context.Context, i cfs.Ino, flags int) (*File, error) 
 	// Known as open before the leader is asked: what this client commits while the
 	// answer is on its way makes the answer old.
 	f := c.handle(c.open(i), flags)
-	next := c.openAhead.opening(i)
-	if !f.writes() {
-		c.lookupOpens.opened(i)
-	}
+	next := c.prefetcher.Opening(i)
 	err := c.removals.wait(ctx, i)
 	asked := err == nil && !f.n.reopen()
 	if asked {
 		err = f.n.opened(ctx, next)
 	}
-	if err == nil && !f.writes() && len(next) == 0 {
-		c.bulkOpens.opened(ctx, f.n, asked)
+	if err == nil && !f.writes() {
+		c.prefetchAfterOpen(ctx, i, len(next) > 0, asked)
 	}
 	if err == nil && f.writes() { // Its writes must not count as older than an absence that is over.
 		c.sessions.AwaitHeartbeat(ctx)

@@ -30,7 +30,7 @@ type inode struct {
 	// xattrs is set from a write-behind create until an extended attribute is changed or the
 	// exclusive lease ends.
 	xattrs atomic.Pointer[inheritedACLs]
-	// speculative is set while the file has an exclusive lease that no call has needed yet.
+	// speculative is set while the inode has an exclusive lease that no call has needed yet.
 	speculative atomic.Bool
 
 	// order is held shared by a write, and alone by an append and by an operation that needs all

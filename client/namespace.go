@@ -32,29 +32,26 @@ func (c *Client) Lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr
 			ok = ok && still == i
 		}
 		if ok {
-			c.statAhead.hit(dir)
-			c.fileLeases.noteLookup(dir, name, &a)
-			c.bulkOpens.noteLookup(dir, &a, false)
+			c.prefetcher.Hit(dir, name, &a)
 			return a, nil
 		}
 	}
 	a, err := c.lookup(ctx, dir, name)
-	if found := err == nil; found || errors.Is(err, cfs.NotFound) {
-		if !c.prefetchNumbered(ctx, dir, name, found) && found {
-			c.prefetchAttrs(ctx, dir, name, a.Ino)
-			c.bulkOpens.noteLookup(dir, &a, true)
-		}
-		c.fileLeases.noteLookup(dir, name, &a)
-	}
-	if a.IsRegular() && a.Owner != 0 && a.Owner != c.Session() {
-		c.foreignRemovals.noteLookup(dir, name)
+	if err == nil {
+		c.prefetchAfterLookup(ctx, dir, name, &a)
+	} else if errors.Is(err, cfs.NotFound) {
+		c.prefetchAfterLookup(ctx, dir, name, nil)
 	}
 	return a, err
 }
 
 // lookup asks the leader.
 func (c *Client) lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr, error) {
-	a, g, err := c.askLeased(ctx, &cfs.Query{Kind: cfs.QueryLookup, Dir: dir, Name: name, OpenListed: c.lookupOpens.predict()})
+	q := &cfs.Query{Kind: cfs.QueryLookup, Dir: dir, Name: name}
+	if c.prefetcher.LookupsOpen() {
+		q.OpenListed = 1
+	}
+	a, g, err := c.askLeased(ctx, q)
 	if a != nil && a.Dir.Ino != 0 {
 		c.cache.PutName(dir, name, a.Attr.Ino, a.Dir.Gen, g)
 		c.cache.AddLookup(dir, name, &a.Attr, g)
@@ -66,7 +63,6 @@ func (c *Client) lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr
 	if a.NoXattrs && a.Leased {
 		c.cache.PutNoXattrs(&a.Attr)
 	}
-	c.lookupOpens.found(&a.Attr)
 	c.keepAhead(a, g, 0) // The read follows at once, and the program may want only a part.
 	attr, err := c.overlay(ctx, a.Attr, nil)
 	if err != nil || !c.cache.EvictedSince(attr.Ino, g) {
@@ -311,7 +307,7 @@ func (c *Client) doNaming(ctx context.Context, cred cfs.Cred, op cfs.Op, then ..
 // Unlink removes a name that is not a directory. An inode that this client has
 // open stays until it is closed.
 func (c *Client) Unlink(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) error {
-	c.recallNeighbors(ctx, dir, name)
+	c.prefetch(ctx, c.prefetcher.Unlinking(dir, name, c.leases.Now()))
 	if ok, err := c.writeBehind.remove(ctx, cred, cfs.OpUnlink, dir, name); ok || err != nil {
 		return err
 	}
@@ -320,10 +316,16 @@ func (c *Client) Unlink(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name st
 
 // Rmdir removes an empty directory.
 func (c *Client) Rmdir(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) error {
-	if ok, err := c.writeBehind.remove(ctx, cred, cfs.OpRmdir, dir, name); ok || err != nil {
-		return err
+	victim, _ := c.local.name(dir, name)
+	queued, err := c.writeBehind.remove(ctx, cred, cfs.OpRmdir, dir, name)
+	if !queued && err == nil {
+		err = c.removal(ctx, cred, cfs.Op{Kind: cfs.OpRmdir, Dir: dir, Name: name})
 	}
-	return c.removal(ctx, cred, cfs.Op{Kind: cfs.OpRmdir, Dir: dir, Name: name})
+	// With Enforce, no removal is queued, so leases would not help.
+	if err == nil && !cred.Enforce {
+		c.prefetcher.RemovedDir(dir, victim, c.leases.Now())
+	}
+	return err
 }
 
 func (c *Client) removal(ctx context.Context, cred cfs.Cred, op cfs.Op) error {

@@ -55,6 +55,7 @@ func (wb *writeBehind) queueRemoval(d, n *inode, by author, op cfs.Op) bool {
 	if !wb.push(p, func() bool { return wb.cache.SwapEntry(op.Dir, op.Name, op.Ino, metacache.Entry{}) }) {
 		return false
 	}
+	d.speculative.Store(false)
 	d.entryChangedLocked(p.effects[0].links, op.AtNS)
 	v.unlink(&op)
 	return true

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -137,26 +136,6 @@ func TestStatsRegister(t *testing.T) {
 	t.Errorf("not among %d metrics", len(got))
 }
 
-// Opens that follow no order ask for nothing but what is opened.
-func TestOpensAtRandom(t *testing.T) { testkit.Bubble(t, testOpensAtRandom) }
-
-func testOpensAtRandom(t *testing.T) {
-	var f followers
-	var entries []cfs.Dirent
-	for i := range cfs.Ino(1000) {
-		entries = append(entries, cfs.Dirent{Ino: 1 + i, Mode: cfs.ModeRegular})
-	}
-	f.listed(entries)
-	for i := range cfs.Ino(100) {
-		if next := f.after(1 + i*509%1000); len(next) > 0 {
-			t.Fatalf("after open %d of a file elsewhere %d are opened ahead", i, len(next))
-		}
-	}
-	if next := f.after(5000); next != nil {
-		t.Errorf("%d come after a file that was never listed", len(next))
-	}
-}
-
 func TestAllocationIsBounded(t *testing.T) {
 	a := allocation{known: true}
 	for i := range uint64(maxAllocatedRanges) {
@@ -206,52 +185,6 @@ func FuzzSavedSession(f *testing.F) {
 			t.Errorf("%s became %s", encoded, twice)
 		}
 	})
-}
-
-// dirents are directories as a listing has them.
-func dirents(inos ...cfs.Ino) (all []cfs.Dirent) {
-	for _, i := range inos {
-		all = append(all, cfs.Dirent{Name: fmt.Sprint(i), Ino: i, Mode: cfs.ModeDir})
-	}
-	return append(all, cfs.Dirent{Name: "file", Ino: 1 << 40, Mode: cfs.ModeRegular})
-}
-
-func TestWalkOrder(t *testing.T) {
-	tree := map[cfs.Ino][]cfs.Dirent{
-		1: dirents(2, 3, 4), 2: dirents(5, 6), 3: dirents(), 4: dirents(7), 5: dirents(), 6: dirents(8), 7: dirents(), 8: dirents(),
-	}
-	order := []cfs.Ino{1, 2, 5, 6, 8, 3, 4, 7}
-	var w walks
-	ahead := map[cfs.Ino]bool{}
-	for at, dir := range order {
-		first, turn := w.listed(dir, tree[dir])
-		if turn != 0 != (at > 0) {
-			t.Fatalf("directory %d: its turn: %v", dir, turn)
-		}
-		if at == 0 {
-			continue
-		}
-		for next := w.next(turn, dir, first); next != 0; next = w.next(turn, dir, first) {
-			if ahead[next] {
-				t.Errorf("directory %d is listed ahead twice", next)
-			}
-			ahead[next] = true
-			w.end(next, tree[next])
-		}
-		for _, i := range order[at+1 : min(at+1+maxStride, len(order))] {
-			if !ahead[i] {
-				t.Errorf("after directory %d directory %d is not listed ahead", dir, i)
-			}
-		}
-	}
-	for _, dir := range []cfs.Ino{7, 3, 6, 2} {
-		if _, turn := w.listed(dir, tree[dir]); turn != 0 {
-			t.Errorf("directory %d is listed in no order, and it was its turn", dir)
-		}
-	}
-	if len(w.listing) != 0 {
-		t.Errorf("%v are left", w.listing)
-	}
 }
 
 func must(t testing.TB, err error) {

@@ -97,7 +97,7 @@ var importTable = []row{
 	{"internal/mapdelta", []string{"wire", "wire/wirepb", "cfs"}, "the leader and its clients share one encoding of changes to the map"},
 	{"client/internal/metacache", []string{"internal/twogen", "internal/planted", "cfs"}, "the cache does no I/O and reads no clock"},
 	{"client/internal/snapcache", []string{"client/internal/ctxsync", "internal/twogen", "cfs"}, "the cache sends queries through a function, and knows no lease"},
-	{"client/internal/nameseq", []string{"cfs"}, "prediction from names alone"},
+	{"client/internal/prefetch", []string{"client/internal/metacache", "internal/twogen", "cfs"}, "prediction does no I/O and reads no clock"},
 	{"client/internal/stripeio", []string{"client/internal/ctxsync", "wire", "wire/wirepb", "ec", "iopath", "internal/ctr", "internal/invariants", "internal/layout", "internal/optrace", "cfs"}, "stripe I/O needs the cluster map and connections, and no metadata"},
 	{"internal/backup", []string{"wire/wirepb", "internal/durable", "internal/units", "internal/masterkey", "internal/hostfs", "cfs"}, "the leader writes the file, and cfs admin and the servers' schedule fetch it"},
 	{"internal/verify/linear", []string{"client", "internal/chanlock", "cfs"}, "test/linear and cfs-dev share one workload and its models"},

@@ -90,6 +90,7 @@ type Page struct {
 	More    bool
 	Parent  cfs.Ino
 	Gen     uint64 // of the directory
+	CtimeNS int64  // of the directory, or 0 if the page is from the cache
 	Grant   Grant
 }
 

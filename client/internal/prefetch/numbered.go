@@ -1,49 +1,40 @@
-// Package nameseq predicts lookups of numbered names, such as out.17.dat, out.25.dat, out.33.dat.
-//
-//	var p nameseq.Predictor
-//	if names, _ := p.Miss(dir, name, true); len(names) > 0 {
-//		// Look them up with one request.
-//	}
-//
-// A sequence is a series of names in one directory that differ in one decimal number, which grows
-// by a fixed stride. Several threads can each have their own. A Predictor sees only cache misses,
-// and infers from the next one how many of its predictions were used.
-package nameseq
+package prefetch
 
 import (
 	"fmt"
 	"slices"
 	"strconv"
-	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
 )
 
 const (
-	// maxSequences bounds the sequences and candidates of all directories.
+	// maxSequences bounds the sequences and candidates of a directory.
 	maxSequences = 64
-	// maxRecent bounds the misses from which a stride can be measured.
-	maxRecent = 16
-	// minStreak is the number of equal strides that start a prediction.
-	minStreak = 4
-	// The first prediction has minWindow names, and those after a fully used one have more.
-	minWindow = 16
-	maxWindow = 512
-	// backoff is the number of further misses before a prediction, after one that went unused.
-	backoff = 32
+	// maxRecentNames bounds the misses from which a stride can be measured.
+	maxRecentNames = 16
+	// strideStreak is the number of equal strides that start a prediction.
+	strideStreak = 4
+	// The first prediction has minNameWindow names, and those after a fully used one have more.
+	minNameWindow = 16
+	maxNameWindow = 512
+	// numberedBackoff is the number of further misses before a prediction, after an unused one.
+	numberedBackoff = 32
 	// maxDigits keeps predictions from overflowing.
 	maxDigits = 16
 )
 
-// Predictor follows sequences of names. Its zero value is ready, and it is safe for concurrent use.
-type Predictor struct {
-	mu        sync.Mutex
+// numberedLookups predicts lookups of numbered names, such as out.17.dat, out.25.dat, out.33.dat.
+//
+// A sequence is a series of names in one directory that differ in one decimal number, which grows
+// by a fixed stride. Several threads can each have their own. It sees only cache misses, and infers
+// from the next one how many of its predictions were used.
+type numberedLookups struct {
 	sequences []*sequence // the most recent is last
-	recent    []cfs.Link  // the same
+	recent    []string    // the same
 }
 
 type sequence struct {
-	dir       cfs.Ino
 	last      number
 	stride    int64
 	streak    int
@@ -94,17 +85,16 @@ func distance(last, next string) (number, int64) {
 	return to, to.value - from.value
 }
 
-// Miss records a lookup that the cache could not answer, and reports whether it follows a sequence.
+// miss records a lookup that the cache could not answer, and reports whether it follows a sequence.
 // If predict is set, it may also return the names that are likely to be looked up next.
-func (p *Predictor) Miss(dir cfs.Ino, name string, predict bool) (names []string, follows bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	best := p.advance(dir, name)
-	if best == nil || best.streak < minStreak {
-		p.addCandidates(dir, name)
+func (p *numberedLookups) miss(name string, predict bool) (names []string, follows bool) {
+	best := p.advance(name)
+	if best == nil || best.streak < strideStreak {
+		p.addCandidates(name)
 		return nil, false
 	}
-	if best.predicted = predict; !predict {
+	best.predicted = predict
+	if !predict {
 		return nil, true
 	}
 	for n, i := best.last, 0; i < best.window; i++ {
@@ -117,13 +107,14 @@ func (p *Predictor) Miss(dir cfs.Ino, name string, predict bool) (names []string
 }
 
 // advance advances the sequences that a name continues, and returns the longest, or nil.
-func (p *Predictor) advance(dir cfs.Ino, name string) (best *sequence) {
+func (p *numberedLookups) advance(name string) (best *sequence) {
 	var advanced []*sequence
 	p.sequences = slices.DeleteFunc(p.sequences, func(s *sequence) bool {
-		if s.dir != dir || !s.advance(name) {
+		if !s.advance(name) {
 			return false
 		}
-		if advanced = append(advanced, s); best == nil || s.streak > best.streak {
+		advanced = append(advanced, s)
+		if best == nil || s.streak > best.streak {
 			best = s
 		}
 		return true
@@ -134,15 +125,15 @@ func (p *Predictor) advance(dir cfs.Ino, name string) (best *sequence) {
 
 // addCandidates starts a sequence for each number of a name that no sequence has reached. Its
 // stride is the distance from the most recent similar name.
-func (p *Predictor) addCandidates(dir cfs.Ino, name string) {
+func (p *numberedLookups) addCandidates(name string) {
 	for _, earlier := range slices.Backward(p.recent) {
-		n, d := distance(earlier.Name, name)
-		reached := func(s *sequence) bool { return s.dir == dir && s.last == n }
-		if earlier.Dir == dir && d > 0 && !slices.ContainsFunc(p.sequences, reached) {
-			p.sequences = push(p.sequences, &sequence{dir: dir, last: n, stride: d, streak: 1, window: minWindow}, maxSequences)
+		n, d := distance(earlier, name)
+		reached := func(s *sequence) bool { return s.last == n }
+		if d > 0 && !slices.ContainsFunc(p.sequences, reached) {
+			p.sequences = push(p.sequences, &sequence{last: n, stride: d, streak: 1, window: minNameWindow}, maxSequences)
 		}
 	}
-	p.recent = push(p.recent, cfs.Link{Dir: dir, Name: name}, maxRecent)
+	p.recent = push(p.recent, name, maxRecentNames)
 }
 
 // push appends x, and drops the first element of a full list.
@@ -161,16 +152,16 @@ func (s *sequence) advance(name string) bool {
 		return false
 	}
 	switch strides := d / s.stride; {
-	case strides > int64(s.window)+1 || strides > 1 && s.streak < minStreak:
+	case strides > int64(s.window)+1 || strides > 1 && s.streak < strideStreak:
 		return false
 	case !s.predicted:
 		s.streak++
 	case strides == 1:
-		s.streak, s.window = minStreak-backoff, minWindow
+		s.streak, s.window = strideStreak-numberedBackoff, minNameWindow
 	case strides > int64(s.window):
-		s.window = min(4*s.window, maxWindow)
+		s.window = min(4*s.window, maxNameWindow)
 	default: // The cache has lost the rest, as it does at the end of a time slice.
-		s.window = min(max(int(strides)*3/2, minWindow), maxWindow)
+		s.window = min(max(int(strides)*3/2, minNameWindow), maxNameWindow)
 	}
 	s.last, s.predicted = n, false
 	return true

@@ -1,4 +1,4 @@
-package nameseq
+package prefetch
 
 import (
 	"fmt"
@@ -12,14 +12,14 @@ import (
 // lookUp plays count lookups through a cache of the predictions, which is emptied every lifetime
 // lookups. It returns the misses and the predicted names.
 func lookUp(count, lifetime int, name func(i int) string) (misses, predicted int) {
-	var p Predictor
+	var p numberedLookups
 	cached := map[string]bool{}
 	for i := range count {
 		if i%lifetime == 0 {
 			clear(cached)
 		}
 		if n := name(i); !cached[n] {
-			names, _ := p.Miss(1, n, true)
+			names, _ := p.miss(n, true)
 			for _, n := range names {
 				cached[n] = true
 			}
@@ -69,9 +69,9 @@ func FuzzMiss(f *testing.F) {
 	f.Add(strings.Repeat("x", 253), "", uint64(90), uint64(1))
 	f.Add("", "0", uint64(0), uint64(1e14))
 	f.Fuzz(func(t *testing.T, prefix, suffix string, first, stride uint64) {
-		var p Predictor
-		for i := range uint64(2 * minStreak) {
-			names, _ := p.Miss(1, fmt.Sprint(prefix, first+i*stride, suffix), true)
+		var p numberedLookups
+		for i := range uint64(2 * strideStreak) {
+			names, _ := p.miss(fmt.Sprint(prefix, first+i*stride, suffix), true)
 			for _, name := range names {
 				if !cfs.ValidName(name) || len(names) > cfs.MaxQueryNames {
 					t.Fatalf("predicted %q among %d names", name, len(names))
