@@ -1,6 +1,7 @@
 package client
 
 import (
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -41,6 +42,12 @@ type chunk struct {
 
 	ranged   bool   // it was written under a range lease
 	reserved uint64 // bytes of the session's credit
+
+	// borrowed are another file's extents with the same bytes; see File.QueueCopy.
+	borrowed []cfs.Extent
+
+	stagedID uint64     // not 0 while a write has bytes after the chunk's end; see staged
+	copying  sync.Mutex // held while it copies them
 
 	sess    *session.Session
 	extents []cfs.Extent // where the bytes are, once put
@@ -88,9 +95,20 @@ func (k *chunk) room(off uint64) int { return k.slab.size() - int(off-k.off) }
 
 // fill copies p to the chunk at off.
 func (k *chunk) fill(p []byte, off uint64) {
-	at := int(off - k.off)
-	copy(k.slab.b[at:], p)
-	k.n = max(k.n, at+len(p))
+	k.unstage()
+	copy(k.slab.b[off-k.off:], p)
+	k.filled(off + uint64(len(p)))
+}
+
+// filled records that the chunk has new bytes that end at end.
+func (k *chunk) filled(end uint64) {
+	k.n, k.borrowed, k.stagedID = max(k.n, int(end-k.off)), nil, 0
+}
+
+// seal ends the writes to an open chunk.
+func (k *chunk) seal() {
+	k.unstage()
+	k.state = chunkSealed
 }
 
 // move moves a chunk that is put to another place of the file.
@@ -114,5 +132,5 @@ func (k *chunk) settle() {
 	if s := k.shared; s != nil && s.chunks.Add(-1) == 0 {
 		s.sess.SettleStripes(s.stripes)
 	}
-	k.extents, k.shared = nil, nil
+	k.extents, k.shared, k.borrowed = nil, nil, nil
 }

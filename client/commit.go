@@ -258,6 +258,10 @@ func (w *commit) examine(err error) ([]cfs.Result, error) {
 			return nil, err
 		}
 		n.observe(a.Attr)
+	case cfs.BelowFloor, cfs.Invalid:
+		if w.refersToBorrowed() { // The source has lost its stripes, so the chunks must be put.
+			return nil, cfs.E("commit a copy", cfs.StaleEpoch, err)
+		}
 	case cfs.NoLease:
 		n.checkDeleted(c.ctx)
 	}

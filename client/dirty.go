@@ -17,6 +17,7 @@ type dirtyData struct {
 	wroteNS   int64    // the time of the last write
 	mtimeNS   int64    // the same, unless the mtime was set since
 	fullEnd   uint64   // of the last full chunk, where a sequential writer continues
+	stagings  uint64   // the last chunk.stagedID
 	truncated bool     // since the last close
 	// emptied is set from a deferred truncation to size 0 until its commit. The committed content is
 	// void meanwhile, and the next commit starts by removing it.

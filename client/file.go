@@ -130,6 +130,11 @@ func (f *File) Attr(ctx context.Context) (cfs.Attr, error) { return f.c.GetAttr(
 // here, at Flush or Close, once for each handle that was open then, and at its next Sync in any case. One that no
 // handle has told of is returned at the first Sync of a later one.
 func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
+	return f.write(ctx, p, off, nil)
+}
+
+// write is Write of bytes that may already be stored; see chunk.borrowed.
+func (f *File) write(ctx context.Context, p []byte, off uint64, borrowed []cfs.Extent) (int, error) {
 	from := f.origin(ctx)
 	if err := f.checkError(ctx, true); err != nil {
 		f.n.salvageDeferred(from, p, off, err)
@@ -149,7 +154,7 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 	if from.Mapped {
 		f.n.noteMappedWrite(byteRange{off, off + uint64(len(p))})
 	}
-	at := spot{off: off, atEnd: f.appends(), from: from, expiry: expiryModeOf(ctx)}
+	at := spot{off: off, atEnd: f.appends(), from: from, expiry: expiryModeOf(ctx), borrowed: borrowed}
 	at.ranged = f.leaseRange(ctx, &at, len(p))
 	n, err := f.n.write(ctx, p, &at)
 	switch {

@@ -29,13 +29,18 @@ func (n *inode) sealLocked(which func(*chunk) bool, attrs bool) {
 	pack.takeLocked(n, due)
 	pack.start(n.c)
 	var sealed []*chunk
+	stale := func(k *chunk) bool { return k.sess != n.c.sessions.Current() }
 	for _, k := range d.chunks {
-		if k.state == chunkOpen && due(k) {
-			k.state = chunkSealed
+		if k.state != chunkOpen || !due(k) {
+			continue
+		}
+		k.seal()
+		if k.borrowed != nil && !stale(k) {
+			k.extents, k.state = k.borrowed, chunkPut
+		} else {
 			sealed = append(sealed, k)
 		}
 	}
-	stale := func(k *chunk) bool { return k.sess != n.c.sessions.Current() }
 	for _, ks := range together(sealed) {
 		if slices.ContainsFunc(ks, stale) || !n.c.putInline(ks) {
 			n.c.wg.Go(func() { n.put(ks) })
@@ -163,6 +168,7 @@ func (n *inode) movedLocked() {
 
 // free releases the memory and the reservation of a chunk.
 func (c *Client) free(k *chunk) {
+	k.unstage()
 	k.settle()
 	c.memory.put(k.slab)
 	k.sess.Space.Spend(k.reserved)

@@ -22,7 +22,7 @@ type packPart struct {
 // isPackableLocked reports whether a chunk should share a stripe. A nearly full cluster does not
 // pack, because deleting a packed file frees its space only after the others have been rewritten.
 func (n *inode) isPackableLocked(k *chunk) bool {
-	return k.state == chunkOpen && k.n > cfs.MaxInline && k.n <= cfs.MaxPacked && (n.sizeLocked() <= cfs.MaxPacked || !n.rightsLocked().Has(coherence.Unshared)) &&
+	return k.state == chunkOpen && k.borrowed == nil && k.n > cfs.MaxInline && k.n <= cfs.MaxPacked && (n.sizeLocked() <= cfs.MaxPacked || !n.rightsLocked().Has(coherence.Unshared)) &&
 		n.c.maps.Current().Level >= cfs.LevelSharing && !n.c.sessions.SpaceLow.Load()
 }
 
@@ -32,7 +32,7 @@ func anyChunk(*chunk) bool { return true }
 func (p *packer) takeLocked(n *inode, which func(*chunk) bool) {
 	for _, k := range n.dirty.chunks {
 		if which(k) && n.isPackableLocked(k) {
-			k.state = chunkSealed
+			k.seal()
 			volume, _ := n.volumeLocked(0)
 			p.parts = append(p.parts, packPart{n, k, volume})
 		}

@@ -45,7 +45,11 @@ func (n *inode) write(ctx context.Context, p []byte, at *spot) (int, error) {
 		switch done += took; {
 		case lacks.slab > 0:
 			n.c.memory.put(spare.slab)
+			spare.staged = staged{}
 			spare.slab, err = n.c.memory.get(ctx, lacks.slab)
+			if err == nil {
+				spare.stageInSpare(p[done:min(done+lacks.fresh, len(p))])
+			}
 		case lacks.space > 0:
 			spare.space.Release()
 			spare.space, err = n.c.sessions.Reserve(ctx, lacks.space)
@@ -59,13 +63,15 @@ func (n *inode) write(ctx context.Context, p []byte, at *spot) (int, error) {
 
 // supplies are what a write has obtained, with no lock held, for its next bytes.
 type supplies struct {
-	slab  *slab
-	space session.Reservation
+	slab   *slab
+	space  session.Reservation
+	staged staged
 }
 
 // shortage is the size of the slab or of the reservation that a write must obtain first.
 type shortage struct {
 	slab  int
+	fresh int // the write's bytes that would begin that slab
 	space uint64
 }
 
@@ -82,6 +88,7 @@ type spot struct {
 	from      Origin
 	expiry    expiryMode
 	request   *writeRequest // nil unless the write can still expire
+	borrowed  []cfs.Extent  // see chunk.borrowed
 }
 
 // aimLocked sets the offset of an append. It does so again if the lease has ended while the append
@@ -105,8 +112,12 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 	if gap := n.gapLocked(at); gap > 0 {
 		padding := *at
 		padding.off -= gap
+		padding.borrowed, spare.staged = nil, staged{}
 		_, lacks, err = n.fillLocked(zeroBlock[:gap], &padding, l, spare)
 		return 0, lacks, err
+	}
+	if !at.atEnd && spare.staged.slab == nil && len(p) >= minStaged {
+		n.stageLocked(p, at.off, l.StripeBytes(), spare)
 	}
 	return n.fillLocked(p, at, l, spare)
 }
@@ -167,6 +178,9 @@ func (n *inode) fillLocked(p []byte, at *spot, l *stripeio.Layout, spare *suppli
 	if lacks.slab = size; fresh && off == d.fullEnd && off > 0 {
 		lacks.slab = limit // a sequential writer will fill the stripe
 	}
+	if fresh {
+		lacks.fresh = took
+	}
 	if grows && (spare.slab == nil || spare.slab.size() < lacks.slab) {
 		return 0, lacks, nil
 	}
@@ -178,13 +192,22 @@ func (n *inode) fillLocked(p []byte, at *spot, l *stripeio.Layout, spare *suppli
 		k = &chunk{off: off, atEnd: at.moves, tentative: at.tentative, ranged: at.ranged, awaited: at.awaited, request: at.request, appended: true, sess: sess}
 		n.appendChunkLocked(k)
 	} else if grows {
+		k.unstage()
 		copy(spare.slab.b, k.data())
 	}
 	if grows {
 		k.slab, spare.slab = spare.slab, k.slab
 	}
 	k.reserved, k.appended = k.reserved+more, k.appended && at.atEnd
-	k.fill(p[:took], off)
+	if spare.staged.holds(k, off, took) && fresh == (spare.staged.id == 0) {
+		k.filled(off + uint64(took))
+	} else {
+		k.fill(p[:took], off)
+	}
+	spare.staged = staged{}
+	if fresh && !at.begun && took == len(p) && !at.atEnd {
+		k.borrowed = at.borrowed
+	}
 	n.allocation.add(off, off+uint64(took))
 	at.off, at.begun = off+uint64(took), true
 	n.active = n.writers > 0

@@ -195,6 +195,9 @@ func (clientCopier) CopyRange(ctx context.Context, src, dst file, srcOff, dstOff
 	if !ok || !ok2 || from.CopiesByValue(ctx, to) {
 		return 0, cfs.E("copy range", cfs.Unsupported, nil)
 	}
+	if done, queued, err := from.QueueCopy(ctx, to, srcOff, dstOff, n, mask); queued {
+		return done, err
+	}
 	return from.CopyRange(ctx, to, srcOff, dstOff, n, mask)
 }
 

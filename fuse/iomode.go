@@ -32,6 +32,11 @@ func (fs *fileSystem) setMode(h *openFile, mode kernel.IOMode, out *gofuse.OpenO
 		fs.caches.record(h.ino, (*kernelcache.Record).UsePassthrough)
 	}
 	out.OpenFlags |= mode.OpenFlags()
+	// Only O_DIRECT gives up the atomicity of overlapping writes. The kernel still serializes those
+	// that extend the file, and all while a handle uses the page cache.
+	if mode == kernel.IOShared && fs.directMaps && h.flags&syscall.O_DIRECT != 0 {
+		out.OpenFlags |= gofuse.FOPEN_PARALLEL_DIRECT_WRITES
+	}
 	out.BackingID = h.pass.BackingID()
 }
 
