@@ -26,6 +26,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"runtime"
+	"slices"
 	"syscall"
 
 	"github.com/claudefs/claudefs/internal/testkit"
@@ -87,9 +88,13 @@ func start(without features, dir string, argv []string) (*exec.Cmd, error) {
 	cmd := exec.Command("env", append([]string{"--"}, argv...)...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.Env = append(os.Environ(), testkit.WithoutEnv+"="+without.String())
-	s, err := newScratch(dir)
-	if err != nil {
-		return nil, err
+	// A filter alone needs no mount namespace, in which the caller would not see the command's mounts.
+	var s scratch
+	if slices.Contains(without, root) || slices.Contains(without, fuse) {
+		var err error
+		if s, err = newScratch(dir); err != nil {
+			return nil, err
+		}
 	}
 	steps := map[feature]func() error{
 		root:       func() error { return s.dropRoot(cmd) },
