@@ -29,10 +29,10 @@ var jobCounters = []counterTerm{
 // maxJobOps bounds the operations of a step.
 const maxJobOps = 100_000_000
 
-// checkJobName returns cfs.Usage unless name is that of a job or equals extra.
-func checkJobName(flag, name, extra string) error {
+// checkJobName returns cfs.Usage unless name is that of a known job or equals extra.
+func checkJobName(flag, name, extra string, known []jobs.Job) error {
 	names := []string{extra}
-	for _, job := range jobs.All() {
+	for _, job := range known {
 		names = append(names, job.Name)
 	}
 	if !slices.Contains(names, name) {
@@ -43,7 +43,7 @@ func checkJobName(flag, name, extra string) error {
 
 func (c *countsConfig) valid(int64) error {
 	for name, ops := range c.Jobs {
-		if err := checkJobName("jobs", name, toolsJob); err != nil {
+		if err := checkJobName("jobs", name, toolsJob, jobs.All()); err != nil {
 			return err
 		}
 		if ops < 1 || ops > maxJobOps {

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// allJobs, in PeersConfig.Jobs, selects every job.
+	// allJobs, in PeersConfig.Jobs, selects the jobs that run by default.
 	allJobs     = "all"
 	maxJobScale = 1000
 	// sharedDirTimeout limits the wait for a new directory to appear on another mount.
@@ -37,7 +37,7 @@ func (c *PeersConfig) checkJobs() error {
 		}
 	}
 	for _, name := range c.Jobs {
-		if err := checkJobName("--job", name, allJobs); err != nil {
+		if err := checkJobName("--job", name, allJobs, slices.Concat(jobs.All(), jobs.Metadata())); err != nil {
 			return err
 		}
 	}
@@ -78,12 +78,20 @@ func awaitDir(ctx context.Context, dir string) error {
 	})
 }
 
+// selectedJobs returns the jobs to run. Those of jobs.Metadata run only by name, because their
+// pauses would double the time of a comparison.
+func (c *PeersConfig) selectedJobs() []jobs.Job {
+	unnamed := func(job jobs.Job) bool { return !slices.Contains(c.Jobs, job.Name) }
+	selected := jobs.All()
+	if len(c.Jobs) > 0 && !slices.Contains(c.Jobs, allJobs) {
+		selected = slices.DeleteFunc(selected, unnamed)
+	}
+	return append(selected, slices.DeleteFunc(jobs.Metadata(), unnamed)...)
+}
+
 // jobTurns returns the turns of the selected jobs. A peer finishes a job before the next begins it.
 func (b *peerBench) jobTurns() (turns []turn) {
-	for _, job := range jobs.All() {
-		if only := b.cfg.Jobs; len(only) > 0 && !slices.Contains(only, job.Name) && !slices.Contains(only, allJobs) {
-			continue
-		}
+	for _, job := range b.cfg.selectedJobs() {
 		job.Ops = max(1, int(float64(job.Ops)*b.cfg.JobScale))
 		// Without a remount, a second epoch would measure only the caches.
 		job.Steps = slices.DeleteFunc(job.Steps, func(s jobs.Step) bool { return s.NonOwner })

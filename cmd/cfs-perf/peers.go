@@ -45,6 +45,14 @@ each further mount: ior-easy, ior-hard and mdtest-hard use all mounts, and the o
   mdtest-hard         create, read and remove small files in one directory
   log, log-watched    append lines, alone or while the other mount has the file open
 
+These run only if --job names them:
+
+  rm-old, rm-fresh    rm -rf on the other mount, 8 files in each directory, after 15 s or 1.5 s
+  rm-wide             rm-old with 100 files in each directory
+  lookups             stat each file once on the other mount, shuffled, on one thread
+  fsync-1, fsync-8    append 4 KiB and fsync, on one or eight threads with a file each
+  cp                  cp -a of 110 kB files within one mount
+
 The tree is the Go source tree unless --tree is given. Workloads that need a missing tool (fio,
 git, go) are skipped, and a workload that fails has no result. The output notes both.`,
 		Example: `  cfs-perf peers /var/tmp /mnt/claudefs
