@@ -37,6 +37,7 @@ func removeTree(t *testing.T, c *client.Client, parent cfs.Ino, name string, ent
 		must(t, c.Unlink(ctx, me, parent, name))
 		return
 	}
+	entries(t, c, a.Ino) // GNU rm first checks whether the directory is empty.
 	all := entries(t, c, a.Ino)
 	if !entered(a.Ino) {
 		return

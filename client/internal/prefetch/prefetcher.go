@@ -80,7 +80,7 @@ func (p *Prefetcher) Listed(dir cfs.Ino, page *metacache.Page, now int64) (queri
 	p.addFileList(h, files)
 	h.ordered.listed(page)
 	h.place.record(page, subdirs)
-	if !page.After.IsStart() || !p.visit(h) {
+	if !page.After.IsStart() || !p.visit(h, now) {
 		return nil, nil
 	}
 	if r := p.removalAbove(h, now); r != nil && r.pays() && !p.changes.isPaused(now) {

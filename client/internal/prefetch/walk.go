@@ -2,6 +2,7 @@ package prefetch
 
 import (
 	"slices"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/metacache"
@@ -14,6 +15,8 @@ const (
 	maxListings = 4
 	// maxClimb bounds the ancestors that a prediction examines.
 	maxClimb = 64
+	// relistWithin is the time in which a second listing of a directory belongs to the same visit.
+	relistWithin = time.Second
 )
 
 // walks predicts the listings of depth-first walks. After a directory, a walk lists its first
@@ -40,6 +43,7 @@ type treePlace struct {
 	listing  chan struct{}          // closed when the listing in flight ends; otherwise nil
 	visited  uint64                 // walks.visits at its last listing by a program
 	inTurn   bool                   // that listing was expected
+	seenAt   int64                  // the time of that listing
 }
 
 // record stores the subdirectories of a page.
@@ -95,9 +99,14 @@ func (p *Prefetcher) successor(h *history, order metacache.Order, top *history) 
 }
 
 // visit records a program's listing, and reports whether it continues a walk.
-func (p *Prefetcher) visit(h *history) bool {
+func (p *Prefetcher) visit(h *history, now int64) bool {
 	t := &h.place
 	fits := t.expected
+	// GNU rm lists each directory twice, the first time to see whether it is empty.
+	if t.inTurn && !slices.Contains(fits[:], true) && now-t.seenAt < int64(relistWithin) {
+		return false
+	}
+	t.seenAt = now
 	p.walks.visits++
 	t.expected, t.ahead, t.visited = [metacache.Orders]bool{}, false, p.walks.visits
 	h.swept.visit()
