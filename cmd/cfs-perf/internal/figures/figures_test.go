@@ -107,10 +107,16 @@ func TestReadRecordRejects(t *testing.T) {
 	}
 }
 
-// TestPublishedTables holds the README and the manual to the record of "make figures".
+// TestPublishedTables holds the README and the manual to the records of "make figures".
 func TestPublishedTables(t *testing.T) {
+	checkPublished(t, "docs/reference/figures.json", "README.md", "docs/reference/limits.md")
+	checkPublished(t, "docs/reference/figures-io-uring.json", "docs/reference/limits.md")
+}
+
+func checkPublished(t *testing.T, path string, pages ...string) {
+	t.Helper()
 	const root = "../../../../"
-	data, err := os.ReadFile(root + "docs/reference/figures.json")
+	data, err := os.ReadFile(root + path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,16 +125,16 @@ func TestPublishedTables(t *testing.T) {
 		t.Fatal(err)
 	}
 	if record.Settings.Quick {
-		t.Error("the published record is from a --quick run")
+		t.Errorf("%s is from a --quick run", path)
 	}
-	for _, name := range []string{"README.md", "docs/reference/limits.md"} {
+	for _, name := range pages {
 		data, err := os.ReadFile(root + name)
 		if err != nil {
 			t.Fatal(err)
 		}
 		page := string(data)
 		if got, err := record.Update(page); err != nil || got != page {
-			t.Errorf("%s differs from the record (error: %v): run cfs-perf tables docs/reference/figures.json %[1]s", name, err)
+			t.Errorf("%s differs from the record (error: %v): run cfs-perf tables %s %[1]s", name, err, path)
 		}
 	}
 }
