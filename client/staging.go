@@ -15,9 +15,16 @@ type staged struct {
 	id uint64
 }
 
-// holds reports whether a write's next n bytes are already where they belong in k.
-func (s *staged) holds(k *chunk, off uint64, n int) bool {
-	return s.slab == k.slab && s.at == int(off-k.off) && s.n >= n && s.id == k.stagedID
+// finish puts p into k at off, and copies it only if it is not there yet. fresh is set if k is new.
+func (s *staged) finish(k *chunk, p []byte, off uint64, fresh bool) {
+	inPlace := s.slab == k.slab && s.at == int(off-k.off) && s.n >= len(p) && s.id == k.stagedID
+	// A spare slab may have gone to a growing chunk instead, whose old bytes have replaced these.
+	if inPlace && fresh == (s.id == 0) {
+		k.filled(off + uint64(len(p)))
+	} else {
+		k.fill(p, off)
+	}
+	*s = staged{}
 }
 
 // stageInSpare copies p to the start of a spare slab, which is about to become a new chunk's.

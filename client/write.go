@@ -199,12 +199,7 @@ func (n *inode) fillLocked(p []byte, at *spot, l *stripeio.Layout, spare *suppli
 		k.slab, spare.slab = spare.slab, k.slab
 	}
 	k.reserved, k.appended = k.reserved+more, k.appended && at.atEnd
-	if spare.staged.holds(k, off, took) && fresh == (spare.staged.id == 0) {
-		k.filled(off + uint64(took))
-	} else {
-		k.fill(p[:took], off)
-	}
-	spare.staged = staged{}
+	spare.staged.finish(k, p[:took], off, fresh)
 	if fresh && !at.begun && took == len(p) && !at.atEnd {
 		k.borrowed = at.borrowed
 	}

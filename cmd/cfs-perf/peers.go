@@ -18,15 +18,7 @@ const (
 	quickScale   = 0.05
 )
 
-func peersCommand() *cobra.Command {
-	var f benchFlags
-	var record recordFlags
-	var second []string
-	cfg := perf.PeersConfig{FileBytes: 1 << 30}
-	cmd := &cobra.Command{
-		Use:   "peers [NAME=]DIR...",
-		Short: "compare mounted file systems on the same workloads",
-		Long: `Runs the same workloads in each directory, interleaved, and prints one column per directory:
+const peersHelp = `Runs the same workloads in each directory, interleaved, and prints one column per directory:
 
   write, read      one large file in 1 MiB blocks: written with a final fsync, then read cold
   randread, -write random 4 KiB direct I/O on that file with fio, queue depth 16
@@ -54,7 +46,17 @@ These run only if --job names them:
   cp                  cp -a of 110 kB files within one mount
 
 The tree is the Go source tree unless --tree is given. Workloads that need a missing tool (fio,
-git, go) are skipped, and a workload that fails has no result. The output notes both.`,
+git, go) are skipped, and a workload that fails has no result. The output notes both.`
+
+func peersCommand() *cobra.Command {
+	var f benchFlags
+	var record recordFlags
+	var second []string
+	cfg := perf.PeersConfig{FileBytes: 1 << 30}
+	cmd := &cobra.Command{
+		Use:   "peers [NAME=]DIR...",
+		Short: "compare mounted file systems on the same workloads",
+		Long:  peersHelp,
 		Example: `  cfs-perf peers /var/tmp /mnt/claudefs
   cfs-perf peers --quick --json cfs=/mnt/claudefs gluster=/mnt/gluster
   cfs-perf peers --tree ~/src/linux.tar cfs=/mnt/claudefs nfs=/home
