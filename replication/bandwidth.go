@@ -21,8 +21,8 @@ const (
 	rateWindow = 5 * time.Second
 )
 
-// throttle limits the bytes per second that a site sends. Each lane sends its responses in order,
-// and the two lanes take turns, so bulk data cannot hold back the journal.
+// throttle limits the bytes per second that a site sends. Changes and bulk data each go in order,
+// and the two take turns, so bulk data cannot hold back the journal.
 type throttle struct {
 	limiter atomic.Pointer[rate.Limiter] // nil without a limit
 	lanes   [2]chan struct{}             // semaphores, set before the first limiter

@@ -19,7 +19,7 @@ const (
 // The first byte of a request to the peer says what follows. The numbers are stable.
 const (
 	callStream       byte = iota + 1 // a request for the source
-	callStreamBulk                   // the same, on the bulk lane
+	callStreamBulk                   // the same, on a bulk lane
 	callReport                       // a report; the response is the peer's
 	callCommit                       // nothing; returns when the peer's clients have committed
 	callTrace                        // a ReplicationTraceFilter; the response is a ReplicationReply

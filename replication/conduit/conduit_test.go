@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -136,34 +138,39 @@ func wantEnd(t *testing.T, s *relay.Stream, data, cause string) {
 
 func TestRelaysEachLaneSeparately(t *testing.T) {
 	f := start(t, patience)
-	var a, b [lanes]*relay.Stream
-	for lane := range lanes {
+	lanes := []relay.Lane{relay.Changes}
+	for i := range relay.MaxBulkLanes {
+		lanes = append(lanes, relay.BulkLane(relay.MaxBulkLanes-1-i)) // Bulk lanes open in any order.
+	}
+	var a, b [relay.LaneLimit]*relay.Stream
+	for _, lane := range lanes {
 		a[lane], b[lane] = f.dial("a", relay.Claim{Lane: lane}), f.dial("b", relay.Claim{Lane: lane})
 		must(t, errors.Join(a[lane].AwaitPeer(), b[lane].AwaitPeer()))
 	}
 	f.dial("a", relay.Claim{Lane: relay.Probe})
-	if a[0].Peer() != "b" || b[0].Peer() != "a" || f.metric("connected", "a") != 2 || f.metric("streams_total", "a") != 2 {
+	if a[0].Peer() != "b" || b[0].Peer() != "a" || f.metric("connected", "a") != 2 || f.metric("streams_total", "a") != float64(len(lanes)) {
 		t.Errorf("peers %q and %q, with %v streams of a", a[0].Peer(), b[0].Peer(), f.metric("connected", "a"))
 	}
-	for lane := range lanes {
-		_, err := io.WriteString(a[lane], lane.String())
+	for _, lane := range lanes {
+		_, err := io.WriteString(a[lane], strconv.Itoa(int(lane)))
 		must(t, err)
 		a[lane].Drain()
-		wantEnd(t, b[lane], lane.String(), "a disconnected")
+		wantEnd(t, b[lane], strconv.Itoa(int(lane)), "a disconnected")
 	}
-	if got := [3]float64{f.metric("relayed_bytes_total", "a"), f.metric("relayed_bytes_total", "b"), f.metric("connected", "b")}; got != [3]float64{11, 0, 0} {
+	if got := [3]float64{f.metric("relayed_bytes_total", "a"), f.metric("relayed_bytes_total", "b"), f.metric("connected", "b")}; got != [3]float64{float64(len(lanes)), 0, 0} {
 		t.Errorf("bytes of a, bytes of b, streams of b: %v", got)
 	}
 }
 
-func TestNewStreamReplacesBothLanes(t *testing.T) {
+func TestNewChangesStreamReplacesAllLanes(t *testing.T) {
 	f := start(t, patience)
 	changes, other := f.dial("a", relay.Claim{}), f.dial("b", relay.Claim{})
-	bulk := f.dial("a", relay.Claim{Lane: relay.Bulk})
+	bulk, last := f.dial("a", relay.Claim{Lane: relay.Bulk}), f.dial("a", relay.Claim{Lane: relay.LaneLimit - 1})
 	must(t, errors.Join(changes.AwaitPeer(), other.AwaitPeer()))
 	waiting := f.dial("a", relay.Claim{})
 	wantEnd(t, changes, "", "replaced by a newer connection of a")
 	wantEnd(t, bulk, "", "replaced by a newer connection of a")
+	wantEnd(t, last, "", "replaced by a newer connection of a")
 	wantEnd(t, other, "", "a disconnected")
 
 	joined := make(chan error)
@@ -196,7 +203,7 @@ func TestRefusalsReachBothEnds(t *testing.T) {
 		{secret.Token("a"), relay.Claim{Term: 6, Cluster: [16]byte{1}}, reasonSameSite, cfs.Denied, "connected with the same site id"},
 		{secret.Token("a"), relay.Claim{Lane: relay.Probe, Cluster: [16]byte{1}}, reasonSameSite, cfs.Denied, "same site id"},
 		{secret.Token("a"), relay.Claim{Lane: relay.Bulk, Term: 4}, reasonStaleLeader, cfs.Unavailable, "(term 5, not 4)"},
-		{secret.Token("a"), relay.Claim{Lane: 9}, reasonProtocol, cfs.Denied, "malformed cfs-claim-bin"},
+		{secret.Token("a"), relay.Claim{Lane: relay.LaneLimit}, reasonProtocol, cfs.Denied, "malformed cfs-claim-bin"},
 	} {
 		before := f.metric("refusals_total", tc.reason)
 		if _, err := dialRelay(f.ctx, f.Addr("a"), tc.token, tc.claim); cfs.KindOf(err) != tc.kind || !strings.Contains(err.Error(), tc.text) {
@@ -276,7 +283,7 @@ func TestSiteConnectionLimit(t *testing.T) {
 		last = f.secure(f.connect(), secret.Token("a"))
 	}
 	testkit.Eventually(f.t, "all connections", func() bool { return f.tracked()[1] == maxSiteConns })
-	if _, err := dialRelay(f.ctx, f.Addr("a"), secret.Token("a"), relay.Claim{}); !errors.Is(err, cfs.Unavailable) || !strings.Contains(err.Error(), "a already has 16") {
+	if _, err := dialRelay(f.ctx, f.Addr("a"), secret.Token("a"), relay.Claim{}); !errors.Is(err, cfs.Unavailable) || !strings.Contains(err.Error(), fmt.Sprint("a already has ", maxSiteConns)) {
 		t.Error(err)
 	}
 	f.dial("b", relay.Claim{})

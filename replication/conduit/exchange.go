@@ -3,6 +3,7 @@ package conduit
 import (
 	"context"
 	"fmt"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -18,9 +19,6 @@ import (
 	"github.com/claudefs/claudefs/replication/internal/relay"
 )
 
-// lanes is the number of streams that a site can hold. Each buffers at most relay.WindowBytes.
-const lanes = relay.Probe
-
 // exchange joins the streams of the two sites. Two joined streams end together, and a stream is
 // never joined twice, because it carries one TLS session.
 type exchange struct {
@@ -28,7 +26,7 @@ type exchange struct {
 	monitor *monitor
 
 	mu   sync.Mutex
-	ends [2][lanes]*end
+	ends [2][relay.LaneLimit]*end // by site and lane; each buffers at most relay.WindowBytes
 }
 
 // end is a site's stream on one lane.
@@ -44,7 +42,7 @@ type end struct {
 func newExchange(sites [2]Site, m *monitor) *exchange {
 	x := &exchange{sites: sites, monitor: m}
 	for site := range sites {
-		for lane := range lanes {
+		for _, lane := range []relay.Lane{relay.Changes, relay.Bulk} {
 			m.addLane(sites[site].Name, lane, func() bool {
 				x.mu.Lock()
 				defer x.mu.Unlock()
@@ -69,7 +67,7 @@ func (x *exchange) serve(_ any, stream grpc.ServerStream) error {
 		x.monitor.refused(from.Addr, r)
 		return r.status()
 	}
-	header := metadata.Pairs(relay.PeerKey, x.sites[1-e.site].Name)
+	header := metadata.Pairs(relay.PeerKey, x.sites[1-e.site].Name, relay.BulkLanesKey, strconv.Itoa(relay.MaxBulkLanes))
 	if e.claim.Lane == relay.Probe {
 		return stream.SendHeader(header)
 	}
@@ -100,9 +98,9 @@ func (x *exchange) attach(ctx context.Context, e *end) *refusal {
 	if r := x.conflict(e); r != nil || e.claim.Lane == relay.Probe {
 		return r
 	}
-	// A site opens its lanes in order, so a new stream also makes the later lanes obsolete.
-	for _, old := range x.ends[e.site][e.claim.Lane:] {
-		if old != nil {
+	// A site opens the changes lane first, so a new one also makes its bulk lanes obsolete.
+	for _, old := range x.ends[e.site] {
+		if old != nil && (old.claim.Lane == e.claim.Lane || e.claim.Lane == relay.Changes) {
 			old.stop(status.Errorf(codes.Aborted, "replaced by a newer connection of %s", x.sites[e.site].Name))
 			x.detachLocked(old)
 		}

@@ -20,9 +20,9 @@ const (
 	// maxUnauthenticated bounds the connections that are in their handshake or were refused. If
 	// there are more, the oldest is closed, so that idle connections cannot lock a site out.
 	maxUnauthenticated = 128
-	// maxSiteConns bounds the authenticated connections of a site. A leader needs two, and those
-	// of former leaders end within seconds.
-	maxSiteConns = 16
+	// maxSiteConns bounds the authenticated connections of a site. A leader needs one for each
+	// lane, and those of former leaders end within seconds.
+	maxSiteConns = 8 * (1 + relay.MaxBulkLanes)
 )
 
 // gate authenticates and limits connections.

@@ -10,12 +10,13 @@
 //  3. Both run a [Link]. Its handshake calls Config.Pair on the inviting site, which spends the
 //     token, and then on the joining site.
 //
-// A Link has two lanes, for changes and for bulk data. Each is a TCP connection of its own with an
-// end-to-end TLS session inside, so bulk data does not delay changes. The lanes fail together, and
-// the Link then reconnects. A call that fails with cfs.Unavailable may have been executed.
+// A Link has one lane for changes, and several for bulk data. Each is a TCP connection of its own
+// with an end-to-end TLS session inside, so bulk data does not delay changes, and several cores
+// share its encryption. The lanes fail together, and the Link then reconnects. A call that fails
+// with cfs.Unavailable may have been executed.
 //
 // [Link.Close] waits for the functions in Config, so they must not call it.
 //
-// Reading order: trust.go, link.go, session.go, handshake.go, lane.go, frame.go.
+// Reading order: trust.go, link.go, session.go, handshake.go, lanes.go, lane.go, frame.go.
 // docs/dev/format/link.md describes the bytes.
 package link

@@ -32,6 +32,7 @@ type message struct {
 	Hello     []byte   `json:"hello,omitempty"`
 	Admit     bool     `json:"admit,omitempty"`
 	Joining   bool     `json:"joining,omitempty"`
+	BulkLanes int      `json:"bulk_lanes,omitempty"`
 	ErrorKind cfs.Kind `json:"error_kind,omitempty"`
 	Error     []byte   `json:"error,omitempty"`
 }
@@ -70,6 +71,8 @@ type peerConn struct {
 	peer    string           // a valid name, but not authenticated before the handshake
 	peerKey relay.PublicKey
 	binding []byte // a secret that is unique to the session
+	// bulkLanes is the number of bulk lanes that the handshake has agreed on.
+	bulkLanes int
 }
 
 // secure starts TLS inside a joined stream. The site with the lower name is the client.
@@ -163,11 +166,12 @@ func (c *peerConn) greet(ctx context.Context, cfg *Config) (Trust, Peer, error) 
 	if err != nil {
 		return trust, Peer{}, err
 	}
-	own = message{Hello: hello, Joining: trust.Joining()}
+	own = message{Hello: hello, Joining: trust.Joining(), BulkLanes: c.stream.BulkLanes()}
 	own.Admit, err = c.authenticate(trust, other.Proof, time.Now())
 	if other, err = c.exchange(own, err); err != nil {
 		return trust, Peer{}, err
 	}
+	c.bulkLanes = max(min(own.BulkLanes, other.BulkLanes), 1) // An older peer names none.
 	peer := Peer{Site: c.peer, Hello: other.Hello}
 	switch {
 	case own.Admit:
@@ -223,5 +227,5 @@ func (c *peerConn) bindTo(first *peerConn) error {
 			return err
 		}
 	}
-	return cfs.Errorf("", cfs.Unavailable, "the bulk lane leads to another server than the changes lane")
+	return cfs.Errorf("", cfs.Unavailable, "a bulk lane leads to another server than the changes lane")
 }

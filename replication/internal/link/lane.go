@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -40,6 +41,8 @@ type lane struct {
 	slots   chan struct{}
 	wake    chan struct{} // tells the writer about new messages
 	workers sync.WaitGroup
+	// received counts bytes as they arrive, not when their message is complete.
+	received atomic.Int64
 
 	mu      sync.Mutex
 	lastID  uint64
@@ -101,7 +104,7 @@ func (l *lane) call(ctx context.Context, request []byte) ([]byte, error) {
 }
 
 func (l *lane) readLoop() error {
-	frames := frameReader{r: l.conn}
+	frames := frameReader{r: l}
 	for {
 		e, err := frames.next()
 		if err == nil {
@@ -111,6 +114,13 @@ func (l *lane) readLoop() error {
 			return err
 		}
 	}
+}
+
+// Read reads from the connection, and counts the bytes.
+func (l *lane) Read(p []byte) (int, error) {
+	n, err := l.conn.Read(p)
+	l.received.Add(int64(n))
+	return n, err
 }
 
 // dispatch acts on a received message without blocking.

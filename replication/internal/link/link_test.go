@@ -230,7 +230,10 @@ func TestConduitSeesNoPlaintext(t *testing.T) {
 	a, b := invitedSites(t)
 	invite := a.trust().r.Invite
 	la, lb := a.start(addrA), b.start(addrB)
-	for _, lane := range []relay.Lane{relay.Changes, relay.Bulk} {
+	for lane := range relay.LaneLimit {
+		if lane == relay.Probe {
+			continue
+		}
 		toA, err := dialRelay(ctx, addrA, relay.Secret(testSecret).Token("b"), relay.Claim{Lane: lane})
 		must(t, err)
 		defer toA.Close()

@@ -26,7 +26,7 @@ type session struct {
 	ctx     context.Context
 	fail    context.CancelCauseFunc // The first cause is the reason why the session ended.
 	workers sync.WaitGroup
-	lanes   [2]*lane
+	lanes   lanes
 }
 
 // runSession connects and serves until the connection fails or series ends.
@@ -46,14 +46,14 @@ func (l *Link) runSession(series context.Context) {
 	if err != nil {
 		s.fail(err)
 	} else {
-		l.update(series, func() { l.setConnected(peer, s.lanes) })
+		l.update(series, func() { l.setConnected(peer, &s.lanes) })
 		<-s.ctx.Done()
 	}
 	l.update(series, func() { l.setFailed(context.Cause(s.ctx)) })
 	s.workers.Wait()
 }
 
-// connect starts both lanes. It calls admitted once the conduit has accepted the first, and absent
+// connect starts all lanes. It calls admitted once the conduit has accepted the first, and absent
 // if the peer then stays away for longer than its pause between attempts.
 func (s *session) connect(admitted, absent func(peer string)) (Peer, error) {
 	trust, _, err := s.cfg.Local(s.ctx)
@@ -89,37 +89,48 @@ func (s *session) connect(admitted, absent func(peer string)) (Peer, error) {
 	if err != nil {
 		return Peer{}, err
 	}
-	// This lane's reader ends the session if the peer fails before it opens the bulk lane.
-	s.serve(relay.Changes, changes)
-	return peer, s.connectBulk(trust, changes)
+	// This lane's reader ends the session if the peer fails before it opens the bulk lanes.
+	s.lanes.changes = s.serve(changes)
+	s.lanes.bulk = make([]*lane, changes.bulkLanes)
+	var connecting sync.WaitGroup
+	for i := range s.lanes.bulk {
+		connecting.Go(func() {
+			var err error
+			if s.lanes.bulk[i], err = s.connectBulk(trust, changes, relay.BulkLane(i)); err != nil {
+				s.fail(err) // The other lanes may be waiting for a peer that has given up.
+			}
+		})
+	}
+	connecting.Wait()
+	return peer, context.Cause(s.ctx)
 }
 
-// connectBulk starts the bulk lane. It reuses the address of the changes lane, because resolving
-// the target again may be slow or lead to another conduit.
-func (s *session) connectBulk(trust Trust, changes *peerConn) error {
-	stream, err := s.dial(changes.RemoteAddr().String(), trust, relay.Bulk)
+// connectBulk starts a bulk lane. It reuses the address of the changes lane, because resolving the
+// target again may be slow or lead to another conduit.
+func (s *session) connectBulk(trust Trust, changes *peerConn, which relay.Lane) (*lane, error) {
+	stream, err := s.dial(changes.RemoteAddr().String(), trust, which)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := s.awaitPeer(stream); err != nil {
-		return err
+		return nil, err
 	}
 	bulk, err := secure(s.ctx, stream, trust)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := bulk.bindTo(changes); err != nil {
-		return err
+		return nil, err
 	}
-	s.serve(relay.Bulk, bulk)
-	return nil
+	return s.serve(bulk), nil
 }
 
 // serve runs a lane on an authenticated connection until the session ends.
-func (s *session) serve(lane relay.Lane, conn *peerConn) {
-	s.lanes[lane] = newLane(s.ctx, s.fail, conn, s.cfg.Handler)
-	s.workers.Go(s.lanes[lane].run)
+func (s *session) serve(conn *peerConn) *lane {
+	l := newLane(s.ctx, s.fail, conn, s.cfg.Handler)
+	s.workers.Go(l.run)
 	s.watch(s.ctx, conn.stream, conn.peer+" or the conduit")
+	return l
 }
 
 // dial opens a stream that lasts as long as the session.

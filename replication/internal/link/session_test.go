@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -39,6 +40,8 @@ func testPeerFailsBeforeItOpensTheBulkLane(t *testing.T) {
 	failing := b.start(addr, beforeDial(func(ctx context.Context, address string, count int32) string {
 		if count == 2 {
 			atBulk <- true
+		}
+		if count >= 2 {
 			<-ctx.Done()
 		}
 		return address
@@ -69,9 +72,9 @@ func testSlowNameResolution(t *testing.T) {
 	awaitCalls(t, la, b.start(addr))
 }
 
-func TestBothLanesUseOneAddress(t *testing.T) { inBubble(t, testBothLanesUseOneAddress) }
+func TestAllLanesUseOneAddress(t *testing.T) { inBubble(t, testAllLanesUseOneAddress) }
 
-func testBothLanesUseOneAddress(t *testing.T) {
+func testAllLanesUseOneAddress(t *testing.T) {
 	const target = "localhost:1"
 	_, first := startConduit(t)
 	_, second := startConduit(t)
@@ -112,10 +115,13 @@ func TestReconnectingLeaksNoSockets(t *testing.T) {
 	t.Parallel()
 	_, addr := startConduit(t)
 	a, b := invitedSites(t)
-	var sockets []net.Conn // Only the link's goroutine appends, and Close waits for it.
+	var mu sync.Mutex
+	var sockets []net.Conn
 	la := a.start(addr, func(c *Config) {
 		c.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 			socket, err := new(net.Dialer).DialContext(ctx, network, address)
+			mu.Lock()
+			defer mu.Unlock()
 			if err == nil {
 				sockets = append(sockets, socket)
 			}

@@ -161,7 +161,7 @@ func awaitRefusal(t testing.TB, text string, links ...*Link) {
 	}
 }
 
-// awaitCalls waits until each link can call its peer on both lanes.
+// awaitCalls waits until each link can call its peer with both kinds of call.
 func awaitCalls(t testing.TB, links ...*Link) {
 	t.Helper()
 	for _, l := range links {

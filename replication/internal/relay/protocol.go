@@ -17,6 +17,9 @@ const (
 	ALPN     = "h2"
 	ClaimKey = "cfs-claim-bin" // request header: Claim.Bytes
 	PeerKey  = "cfs-peer"      // response header: the other site's name
+	// BulkLanesKey is a response header: the number of bulk lanes that the conduit relays. Conduits
+	// that lack it relay one.
+	BulkLanesKey = "cfs-bulk-lanes"
 )
 
 // Joined is the message by which the conduit announces the other site. Until then it sends empty
@@ -44,8 +47,32 @@ const (
 	Probe
 )
 
-// String returns the lane's name for logs and metrics.
-func (l Lane) String() string { return [...]string{"changes", "bulk", "probe"}[l] }
+const (
+	// MaxBulkLanes is the number of bulk lanes. One goroutine decrypts each, which takes up to 1.5 s
+	// for a GB.
+	MaxBulkLanes = 6
+	// LaneLimit is one more than the highest lane.
+	LaneLimit = Probe + MaxBulkLanes
+)
+
+// BulkLane returns the bulk lane with an index below MaxBulkLanes. All but the first follow Probe.
+func BulkLane(index int) Lane {
+	if index == 0 {
+		return Bulk
+	}
+	return Probe + Lane(index)
+}
+
+// String returns the lane's name for logs and metrics. All bulk lanes have the same.
+func (l Lane) String() string {
+	switch l {
+	case Changes:
+		return "changes"
+	case Probe:
+		return "probe"
+	}
+	return "bulk"
+}
 
 // Claim is a server's request to represent its site on one lane.
 type Claim struct {
@@ -62,7 +89,7 @@ func (c Claim) Bytes() []byte {
 // ParseClaim reverses Claim.Bytes. It ignores trailing bytes, which later versions may add.
 func ParseClaim(b []byte) (Claim, error) {
 	var c Claim
-	if _, err := binary.Decode(b, binary.LittleEndian, &c); err != nil || c.Lane > Probe {
+	if _, err := binary.Decode(b, binary.LittleEndian, &c); err != nil || c.Lane >= LaneLimit {
 		return Claim{}, errors.New("malformed " + ClaimKey + " header")
 	}
 	return c, nil

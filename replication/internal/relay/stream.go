@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -29,6 +30,7 @@ type Stream struct {
 	stream   grpc.ClientStream
 	cancel   context.CancelFunc
 	peer     string
+	lanes    int // for bulk data
 	messages atomic.Uint64
 	buffers  batchPool
 	unread   mem.Reader
@@ -108,7 +110,12 @@ func (s *Stream) open(ctx context.Context, conn *Conn, claim Claim) (err error) 
 	if len(names) != 1 || CheckName(names[0]) != nil {
 		return cfs.Errorf(s.op, cfs.Unavailable, "malformed %s header", PeerKey)
 	}
-	s.peer = names[0]
+	s.peer, s.lanes = names[0], 1
+	if counts := header.Get(BulkLanesKey); len(counts) > 0 {
+		if s.lanes, err = strconv.Atoi(counts[0]); err != nil || s.lanes < 1 {
+			return cfs.Errorf(s.op, cfs.Unavailable, "malformed %s header", BulkLanesKey)
+		}
+	}
 	return nil
 }
 
@@ -130,6 +137,9 @@ func (s *Stream) explain(err error) error {
 
 // Peer returns the other site's name according to the conduit.
 func (s *Stream) Peer() string { return s.peer }
+
+// BulkLanes returns the number of bulk lanes that both this program and the conduit support.
+func (s *Stream) BulkLanes() int { return min(s.lanes, MaxBulkLanes) }
 
 // Messages returns the number of messages received, including the conduit's heartbeats. It may be
 // called concurrently with any method.
