@@ -14,11 +14,8 @@ import (
 )
 
 const (
-	// maxInFlight bounds the file data that is being read from the peer or stored here, in bytes. It
-	// covers 640 MB/s at a round trip of 100 ms.
-	maxInFlight = 64 << 20
 	// leastFetch is what a smaller fetch counts as, which bounds the concurrent requests.
-	leastFetch = maxInFlight / 128
+	leastFetch = minWindow / 128
 	// A put that finds no space is repeated for spaceWait, because devices free deleted data late.
 	spaceWait = 2 * time.Second
 )
@@ -54,6 +51,9 @@ func (f *fetch) isDone() bool {
 	}
 }
 
+// isInline reports whether the bytes are already here, so that the fetch does not use the link.
+func (f *fetch) isInline() bool { return f.extents[0].Kind == cfs.ExtentInline }
+
 func (f *fetch) weight() uint64 { return max(f.size, leastFetch) }
 
 // copier runs fetches in order, and lets transfers share them. Only the goroutine that commits
@@ -72,6 +72,7 @@ type copier struct {
 	mu       sync.Mutex
 	waiting  []*fetch
 	inFlight uint64
+	window   window
 	fresh    map[cfs.StripeID]freshStripe
 }
 
@@ -104,16 +105,33 @@ func (c *copier) dispatch(landed uint64, queued ...*fetch) {
 			close(f.done)
 			continue
 		}
-		if c.inFlight+f.weight() > maxInFlight {
+		if c.inFlight+f.weight() > c.window.size() {
 			return
 		}
+		first := c.inFlight == 0
 		c.inFlight, f.started = c.inFlight+f.weight(), true
 		go func() {
-			f.err = c.run(f)
+			start := time.Now()
+			if f.err = c.run(f); f.err == nil && !f.isInline() {
+				c.observe(f, start, first)
+			}
 			close(f.done)
 			c.dispatch(f.weight())
 		}()
 	}
+}
+
+func (c *copier) observe(f *fetch, start time.Time, first bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.window.observe(f.weight(), start, time.Now(), first)
+}
+
+// prefetchBytes returns how much data is copied ahead of the entries that are to be applied next.
+func (c *copier) prefetchBytes() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return 2 * c.window.size()
 }
 
 func (c *copier) run(f *fetch) error {
@@ -143,7 +161,7 @@ func (c *copier) run(f *fetch) error {
 
 // read returns the bytes of a fetch, or nil if its similar extents have the same.
 func (c *copier) read(f *fetch) (data []byte, err error) {
-	if f.extents[0].Kind == cfs.ExtentInline {
+	if f.isInline() {
 		for i := range f.extents {
 			data = append(data, f.extents[i].Inline...)
 		}

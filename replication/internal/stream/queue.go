@@ -13,8 +13,6 @@ import (
 )
 
 const (
-	// prefetchBytes is how much data is copied ahead of the entries that are to be applied next.
-	prefetchBytes = 2 * maxInFlight
 	// A queue of more than shortQueue entries is searched for superseded data every surveyEvery,
 	// and for at most 1/surveyParts of the time.
 	shortQueue  = 256
@@ -164,10 +162,10 @@ func (q *queue) prefetch(ctx context.Context) error {
 		}
 	}
 	var due []*record
-	ahead := uint64(0)
+	ahead, limit := uint64(0), q.a.copier.prefetchBytes()
 	for _, r := range q.writers {
 		later := r.entries[0].position > first[len(first)-1].position
-		if r.data == nil && later && (cramped || ahead >= prefetchBytes) {
+		if r.data == nil && later && (cramped || ahead >= limit) {
 			break
 		}
 		if r.data == nil || r.stale() {
