@@ -97,10 +97,11 @@ func (c *Client) firstPageMode() attrMode {
 // prefetchAfterLookup reports a lookup that the leader has answered. a is nil if the name is
 // absent.
 func (c *Client) prefetchAfterLookup(ctx context.Context, dir cfs.Ino, name string, a *cfs.Attr) {
+	now := c.leases.Now()
 	c.prefetch(ctx, c.prefetcher.Missed(prefetch.Lookup{
-		Dir: dir, Name: name, Attr: a,
+		Dir: dir, Name: name, Attr: a, Leased: c.inodes.holdsLease(dir), Now: now,
 		Foreign:  a != nil && a.IsRegular() && a.Owner != 0 && a.Owner != c.Session(),
-		MayCache: c.inodes.holdsLease(dir) || a != nil && !c.writeBehind.policy.isShared(dir, c.leases.Now()),
+		MayCache: a != nil && !c.writeBehind.policy.isShared(dir, now),
 	}))
 }
 

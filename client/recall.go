@@ -28,6 +28,7 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 		}
 	case wire.RecallName:
 		c.cache.RecallName(dir, string(r.Name))
+		c.prefetcher.Recalled(dir, c.leases.Now())
 		above = func(o Observer) { forgetEntry(o, dir, string(r.Name)) }
 	case wire.RecallList:
 		c.cache.RecallListing(dir)

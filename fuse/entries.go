@@ -96,6 +96,7 @@ func (c *entryExpirer) forgetDir(dir cfs.Ino) { c.recall(dir, c.inDir(dir)) }
 // recall expires entries of a directory for another client.
 func (c *entryExpirer) recall(dir cfs.Ino, entries []kernelcache.NamedEntry) {
 	start := c.caches.now()
+	c.caches.record(dir, func(n *kernelcache.Record) { n.Changing(len(entries) > 0) })
 	c.expire(entries)
 	if len(entries) > 0 && c.caches.now()-start >= slowExpiry {
 		c.caches.record(dir, (*kernelcache.Record).Contend)

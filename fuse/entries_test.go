@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strconv"
 	"testing"
 	"time"
 
@@ -67,6 +68,10 @@ func TestEntryRecallTimes(t *testing.T) {
 				if waited := time.Since(start); waited != c.want {
 					t.Errorf("%s, %s: waited %v, want %v", name, how, waited, c.want)
 				}
+				if changing := !grant(); changing != (c.age < timeout && how != "all") {
+					t.Errorf("%s, %s: changing is %v", name, how, changing)
+				}
+				time.Sleep(time.Second)
 				if contended := !grant(); contended != (c.want > 0 && how != "all") {
 					t.Errorf("%s, %s: contended is %v", name, how, contended)
 				}
@@ -77,6 +82,31 @@ func TestEntryRecallTimes(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A second site's applier changes a directory many times a second, while a reader follows it.
+func TestEntriesAreNotCachedWhileChangesContinue(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
+		fs := newFileSystem(backend{}, nil, nil)
+		fs.caches.entries.notify.Store(new(func(entryKey) error { return nil }))
+		grant := func(name string) bool {
+			r := &request{fs: fs, op: opLookup}
+			defer r.reply().Send(fs.caches.now())
+			return fs.caches.entries.grant(r, entryKey{cfs.RootIno, name}, false)
+		}
+		for i := range 60 {
+			name := strconv.Itoa(i)
+			if cached := grant(name); cached != (i == 0) {
+				t.Fatalf("entry %d: cached is %v", i, cached)
+			}
+			fs.caches.ForgetEntry(cfs.RootIno, name)
+			time.Sleep(time.Second / 2)
+		}
+		time.Sleep(time.Second / 2)
+		if !grant("last") {
+			t.Error("no entry is cached after the changes have ended")
+		}
+	})
 }
 
 // TestEntriesAreInvalidated changes cached entries behind the kernel's back.

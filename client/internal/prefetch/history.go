@@ -33,6 +33,7 @@ type history struct {
 	lists []*fileList // oldest first
 	files int         // in lists
 
+	quietAt     int64  // when another client's last change of the entries stops counting
 	foreignName string // the last file that was found under another client's lease
 	recalledAt  int64  // when the leases of its files were last recalled together, or 0
 

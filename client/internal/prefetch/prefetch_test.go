@@ -214,3 +214,27 @@ func TestCacheHitsTakeNoSharedLock(t *testing.T) {
 		t.Errorf("%v allocations; the file's name is %q", allocs, link.Name)
 	}
 }
+
+func TestNoNamesAreFetchedAheadWhileAnotherClientChangesThem(t *testing.T) {
+	var p Prefetcher
+	now, next := int64(time.Hour), 0
+	follow := func(recall bool) (queries int) {
+		for range 20 {
+			next, now = next+1, now+int64(changingFor/10)
+			if recall {
+				p.Recalled(cfs.RootIno, now)
+			}
+			l := Lookup{Dir: cfs.RootIno, Name: fmt.Sprint("out.", next), Attr: &cfs.Attr{Ino: cfs.Ino(next + 1)}, MayCache: true, Now: now}
+			for _, q := range p.Missed(l) {
+				queries += min(len(q.Names), 1)
+			}
+		}
+		return queries
+	}
+	if n := follow(true); n != 0 {
+		t.Errorf("%d queries during the changes", n)
+	}
+	if follow(false) == 0 {
+		t.Error("no query after the changes")
+	}
+}

@@ -2,10 +2,14 @@ package prefetch
 
 import (
 	"sync"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/metacache"
 )
+
+// changingFor is how long another client counts as changing a directory after a recall.
+const changingFor = time.Second
 
 // Prefetcher follows the programs of one client. Its zero value is ready, and it is safe for
 // concurrent use.
@@ -30,8 +34,11 @@ type Lookup struct {
 	Attr *cfs.Attr // nil if the name does not exist
 	// Foreign is set if another client has the file's exclusive lease.
 	Foreign bool
-	// MayCache is set if names like this one would stay in the cache.
+	// Leased is set if this client has the directory's exclusive lease.
+	Leased bool
+	// MayCache is set if names like this one would stay in the cache without that lease.
 	MayCache bool
+	Now      int64
 }
 
 // Hit records a lookup that the cache has answered.
@@ -52,7 +59,7 @@ func (p *Prefetcher) Missed(l Lookup) []*Query {
 	if l.Foreign {
 		h.foreignName = l.Name
 	}
-	names, numbered := h.numbered.miss(l.Name, l.MayCache)
+	names, numbered := h.numbered.miss(l.Name, l.Leased || l.MayCache && l.Now >= h.quietAt)
 	if l.Attr != nil && l.Attr.IsRegular() {
 		p.recent.missed(l.Attr, cfs.Link{Dir: l.Dir, Name: l.Name}, !numbered)
 	}
@@ -63,6 +70,16 @@ func (p *Prefetcher) Missed(l Lookup) []*Query {
 		return nil
 	}
 	return p.missedInOrder(h, l.Name, l.Attr.Ino)
+}
+
+// Recalled records that another client changes a directory's entries. Names that were fetched ahead
+// would not last there, and the other client would have to wait for their recall.
+func (p *Prefetcher) Recalled(dir cfs.Ino, now int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if h := p.dirs.byDir[dir]; h != nil {
+		h.quietAt = now + int64(changingFor)
+	}
 }
 
 // Listed records a page that a program has listed. It returns the queries for the directories that

@@ -14,8 +14,10 @@ const (
 	MaxEntryLife = MaxReplyDelay + EntryTTL + kernelTick
 	// kernelTick is the coarsest resolution of the kernel's timeouts.
 	kernelTick = 10 * time.Millisecond
-	// contendedFor is how long the entries of a contended directory are not cached.
-	contendedFor = 10 * time.Second
+	// The entries of a directory are not cached for pauseAfterChange after another client's change, and
+	// for contendedFor if that client had to wait.
+	pauseAfterChange = time.Second
+	contendedFor     = 10 * time.Second
 	// maxEntries bounds the entries of each shard. Further ones are not cached.
 	maxEntries = 32 << 10
 )
@@ -125,6 +127,16 @@ func (t *timed) appendEntries(list []NamedEntry, now time.Duration) []NamedEntry
 		}
 	}
 	return list
+}
+
+// Changing records that another client changes the directory. hadEntries is set if that needs cached
+// entries to expire. No more are then cached until the changes pause, because a recall can wait
+// MaxReplyDelay for an entry that the kernel is renewing.
+func (n *Record) Changing(hadEntries bool) {
+	if hadEntries || n.timed != nil && n.now < n.timed.contended {
+		t := n.timeouts()
+		t.contended = max(t.contended, n.now+pauseAfterChange)
+	}
 }
 
 // Contend records that another client has had to wait for the directory's entries. They are not
