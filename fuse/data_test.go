@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -234,6 +235,52 @@ func TestDirectIO(t *testing.T) {
 	}
 	if _, err := f.ReadAt(got, 0); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("direct read: %v", err)
+	}
+}
+
+func TestDirectOverwritesOverlap(t *testing.T) {
+	m := newMemFS()
+	m.alone = true
+	dir, s := mounted(t, m)
+	if !s.fs.directMaps {
+		t.Skip("needs Linux 6.6")
+	}
+	const writers = 2
+	f, err := os.OpenFile(dir+"/f", os.O_RDWR|os.O_CREATE|unix.O_DIRECT, 0o644)
+	check(t, err)
+	defer f.Close()
+	want := pattern(1, writers*cfs.BlockSize)
+	check(t, f.Truncate(int64(len(want))))
+	// The first write has the kernel look for capabilities, which it does under the exclusive lock.
+	_, err = f.WriteAt(want[:1], 0)
+	check(t, err)
+	var arrived atomic.Int32
+	all := make(chan struct{})
+	m.before.Store(new(func(_ context.Context, call string, _ cfs.Ino) error {
+		if call != "write" {
+			return nil
+		}
+		if arrived.Add(1) == writers {
+			close(all)
+		}
+		select {
+		case <-all:
+			return nil
+		case <-time.After(10 * time.Second):
+			return errors.New("the other write has not started")
+		}
+	}))
+	var writing sync.WaitGroup
+	for i := range writers {
+		writing.Go(func() {
+			if _, err := f.WriteAt(want[i*cfs.BlockSize:][:cfs.BlockSize], int64(i*cfs.BlockSize)); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	writing.Wait()
+	if got, err := os.ReadFile(f.Name()); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("wrong content: %v", err)
 	}
 }
 

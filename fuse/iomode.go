@@ -18,8 +18,11 @@ import (
 // An append is atomic only as a single WRITE, which the page cache would split. So an appending
 // handle bypasses it even if the file is not shared yet: the mode cannot change later. Before Linux
 // 6.6 such a handle cannot be mapped with MAP_SHARED, so there all others use the page cache.
+//
+// A writer with O_DIRECT bypasses it anyway, and the kernel overlaps its writes only in this mode.
 func (fs *fileSystem) unpinned(i cfs.Ino, flags uint32) kernel.IOMode {
-	if isAppender(flags) || fs.directMaps && (fs.strict || fs.stream || !fs.CachesPages(i) || flags&syscall.O_TRUNC != 0 && fs.Shared(i)) {
+	direct := fs.strict || fs.stream || flags&syscall.O_DIRECT != 0 && flags&syscall.O_ACCMODE != syscall.O_RDONLY
+	if isAppender(flags) || fs.directMaps && (direct || !fs.CachesPages(i) || flags&syscall.O_TRUNC != 0 && fs.Shared(i)) {
 		return kernel.IOShared
 	}
 	return kernel.IOCached
