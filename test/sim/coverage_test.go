@@ -17,6 +17,7 @@ const (
 	repackedFile  = "found a repacked file"
 
 	queuedInSharedDir = "queued a change in a shared directory"
+	sweptDirectory    = "removed a directory without waiting for the leader"
 	leasedOldFiles    = "leased existing files in a batch"
 	raisedLevel       = "raised the level under load"
 	mappingFollowed   = "a mapping followed another mount's write"
@@ -60,6 +61,7 @@ var rarePaths = []string{
 	repackedFile,
 	queuedInSharedDir,
 	leasedOldFiles,
+	sweptDirectory,
 	auditedStripe,
 	raisedLevel,
 	mappingFollowed,

@@ -13,7 +13,7 @@ import (
 )
 
 // contestedDirs start the paths at which workloads let two mounts change the same file or name.
-var contestedDirs = []string{"/appends/", "/outage-", "/ranges/", "/regions-", "/scramble", "/shared/", "inode-"}
+var contestedDirs = []string{"/appends/", "/outage-", "/ranges/", "/regions-", "/scramble", "/shared/", "/trees/", "inode-"}
 
 // lossRecord is what a client has logged about its absences. A session is absent if it was silent
 // for so long that others have stopped waiting for it.

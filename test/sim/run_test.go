@@ -49,6 +49,7 @@ var workloads = map[string]workload{
 	"large files":      startLargeFiles,
 	"nfs":              startNFS,
 	"fill":             startFill,
+	"trees":            startTreeJobs,
 }
 
 // pairWorkloads need two sites.
