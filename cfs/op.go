@@ -21,7 +21,7 @@ const (
 	// leases of both (LevelDelegations).
 	OpLink
 	// OpUnlink removes a name that is not a directory {Dir, Name, Hold, Ino: what the session takes the name
-	// for, 0 for anything; another is Conflict, since Hold was decided for it}.
+	// for, 0 for anything; another is Conflict, since Hold was decided for it}. See also UnlinkIfUnused.
 	OpUnlink
 	// OpRmdir removes an empty directory {Dir, Name}. With Exclusive, from LevelObjects on, it is
 	// Conflict if the name does not resolve to Ino or the directory has an attribute named "user.*".
@@ -136,7 +136,7 @@ const (
 	// Snapshot.Root.
 	OpDeleteSnapshot
 	// OpSetSchedule stores a schedule {Ino, Name, Index: Every, Flags: Keep}, or removes it if Flags is
-	// 0. NoSpace is MaxSchedules.
+	// 0. NoSpace is MaxSchedules. From LevelContainment on, {Attr.Size: MountedLimit}.
 	OpSetSchedule
 	// OpRelocate points an extent row, and its copies in snapshots, at a copy of its stripe {Ino,
 	// Flags: the row's map, Expect: the row, Extents: the whole copy by stripe offset, Epochs}.
@@ -201,8 +201,20 @@ const (
 	OpMergePolicy
 	// OpService takes a service, or changes its records {Name, Flags: a ServiceStep, and its fields}.
 	OpService
+	// OpNoteUseGap records that reads of the files below a directory may be going unrecorded {Ino, Flags:
+	// the reason, Name: a client that causes it}.
+	OpNoteUseGap
+	// OpMarkOverdue sets Snapshot.OverdueNS to the command's time {Ino, Name, Hold}, or without Hold to 0.
+	OpMarkOverdue
 	opKindEnd
 )
+
+// UnlinkIfUnused, in the Flags of OpUnlink, is set by the leader for a purge (LevelContainment). The
+// operation then never fails. It does nothing, and has an empty result, unless the name resolves to the
+// regular file Ino in Attr.Volume, Dir has the path Value, no session has the file open or a lease that
+// could change that path, and the file's times are before Attr.AtimeNS. A ctime of Attr.CtimeNS does
+// not count.
+const UnlinkIfUnused uint32 = 1
 
 const (
 	// WriteRanged, in the Flags of OpWrite, marks data that was buffered under range leases. It recalls no other

@@ -119,6 +119,8 @@ var opRules = [opKindEnd]opRule{
 	OpSetMute:     {"set_mute", ByLeader, LevelMutes, RecallsNothing},
 	OpMergePolicy: {"merge_policy", ByLeader, LevelSharedPolicies, recallsInode},
 	OpService:     {"service", BySession, LevelContainment, RecallsNothing},
+	OpNoteUseGap:  {"note_use_gap", ByLeader, LevelContainment, RecallsNothing},
+	OpMarkOverdue: {"mark_overdue", ByLeader, LevelContainment, RecallsNothing},
 }
 
 func (k OpKind) rule() opRule {

@@ -83,7 +83,7 @@ const (
 	// Index: the map, Off} is the position: zero at first, then Next.Ino, Next.End and Next.Off
 	// while More is set. With {Sparse} it also lists rows that should be copied alone: SparseRows.
 	QueryRelocations
-	// QueryInodes is like QueryScan of the live tree, but lists only {Inos}, which must ascend.
+	// QueryInodes is like QueryScan, but lists only {Inos}, which must ascend.
 	QueryInodes
 	// QueryLookupFold finds the entries of {Dir} that equal {Name} if case is ignored: Names, in
 	// order. More says that there are more than MaxFoldMatches. It needs read permission and grants

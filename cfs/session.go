@@ -138,6 +138,10 @@ type Change struct {
 	Extents []Extent
 	Other   Ino   // OpRename: what had the new name before, 0 for none
 	Origin  uint8 // the site at which the change was made
+
+	// From LevelContainment on, OpUnlink, OpRmdir and OpRename have the name of Session, and the paths
+	// of Dir and NewDir at that time. A path is empty if it is very long or deep.
+	Client, DirPath, NewDirPath string
 }
 
 // Consumer is a registered reader of the journal. Entries before Index are done with.

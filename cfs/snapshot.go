@@ -15,6 +15,9 @@ const (
 	MaxSchedules        = 4096 // in a cluster
 	MaxScheduleName     = 64
 	MinSnapshotInterval = time.Second
+	MaxSnapshotInterval = time.Duration(1<<62 - 1)
+	// DefaultMountedLimit is the default of Schedule.MountedLimit.
+	DefaultMountedLimit = 7 * 24 * time.Hour
 )
 
 // An inode in a snapshot has its own number: {1, site 1 bit, slot 14 bits, counter 48 bits}. Slots
@@ -72,6 +75,8 @@ type Snapshot struct {
 	// HeldBytes is the file data that was replaced or deleted while this was the newest snapshot
 	// that contained it.
 	HeldBytes uint64
+	// OverdueNS is when its schedule first spared it because it was mounted, or 0.
+	OverdueNS int64
 }
 
 // IsReplicationSchedule reports whether the Schedule of a snapshot says that replication took it.
@@ -85,6 +90,8 @@ type Schedule struct {
 	Name  string
 	Every time.Duration
 	Keep  uint32
+	// MountedLimit is how long it spares an older snapshot that is mounted. Zero selects the default.
+	MountedLimit time.Duration
 }
 
 // ValidName reports whether a directory entry or a snapshot may have this name.

@@ -102,7 +102,8 @@ const (
 	// it open? AckDropped, AckOpen for reading alone, or AckWrites.
 	RecallShare
 	// RecallSync asks the session to commit everything that it has buffered, and to fetch the cluster
-	// map: AckSynced. An older client answers AckDropped and does nothing.
+	// map: AckSynced. An older client answers AckDropped and does nothing. With Idle, it asks only
+	// for the access times and the current UseReport.
 	RecallSync
 	// RecallRanges ends the session's range leases on {Ino}. It commits their data, and answers AckDropped.
 	RecallRanges

@@ -43,7 +43,7 @@ func changeToPB(c cfs.Change) *wirepb.Change {
 		Index: c.Index, N: c.N, Kind: uint32(c.Kind), TimeNs: c.TimeNS, Session: uint64(c.Session), Uid: c.UID, Gid: c.GID,
 		Ino: uint64(c.Ino), Dir: uint64(c.Dir), NewDir: uint64(c.NewDir), Name: nameToPB(c.Name), NewName: nameToPB(c.NewName),
 		Value: c.Value, Flags: c.Flags, Mask: uint32(c.Mask), Attr: AttrToPB(&c.Attr), Was: c.Was, Extents: list(c.Extents, extentToPB), Other: uint64(c.Other),
-		Origin: uint32(c.Origin),
+		Origin: uint32(c.Origin), Client: nameToPB(c.Client), DirPath: nameToPB(c.DirPath), NewDirPath: nameToPB(c.NewDirPath),
 	}
 }
 
@@ -55,6 +55,7 @@ func (r *refusal) change(m *wirepb.Change) cfs.Change {
 		Name: r.label("name", m.GetName()), NewName: r.label("new name", m.GetNewName()),
 		Value: some(m.GetValue()), Flags: m.GetFlags(), Mask: cfs.SetMask(m.GetMask()), Attr: AttrFromPB(m.GetAttr()), Was: m.GetWas(),
 		Extents: list(m.GetExtents(), r.extent), Other: cfs.Ino(m.GetOther()), Origin: r.narrow8("origin", m.GetOrigin()),
+		Client: r.label("client", m.GetClient()), DirPath: string(m.GetDirPath()), NewDirPath: string(m.GetNewDirPath()),
 	}
 }
 

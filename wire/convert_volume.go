@@ -37,25 +37,27 @@ func (r *refusal) volume(m *wirepb.Volume) cfs.Volume {
 func snapshotToPB(s cfs.Snapshot) *wirepb.DirSnapshot {
 	return &wirepb.DirSnapshot{
 		Id: s.ID, Root: uint64(s.Root), Path: nameToPB(s.Path), Name: nameToPB(s.Name), Schedule: nameToPB(s.Schedule),
-		CreatedNs: s.CreatedNS, HeldBytes: s.HeldBytes,
+		CreatedNs: s.CreatedNS, HeldBytes: s.HeldBytes, OverdueNs: s.OverdueNS,
 	}
 }
 
 func (r *refusal) snapshot(m *wirepb.DirSnapshot) cfs.Snapshot {
 	return cfs.Snapshot{
 		ID: m.GetId(), Root: cfs.Ino(m.GetRoot()), Path: string(m.GetPath()), Name: r.label("snapshot name", m.GetName()),
-		Schedule: r.label("schedule name", m.GetSchedule()), CreatedNS: m.GetCreatedNs(), HeldBytes: m.GetHeldBytes(),
+		Schedule: r.label("schedule name", m.GetSchedule()), CreatedNS: m.GetCreatedNs(), HeldBytes: m.GetHeldBytes(), OverdueNS: m.GetOverdueNs(),
 	}
 }
 
 func scheduleToPB(s cfs.Schedule) *wirepb.Schedule {
-	return &wirepb.Schedule{Dir: uint64(s.Dir), Path: nameToPB(s.Path), Name: nameToPB(s.Name), EveryNs: int64(s.Every), Keep: s.Keep}
+	return &wirepb.Schedule{
+		Dir: uint64(s.Dir), Path: nameToPB(s.Path), Name: nameToPB(s.Name), EveryNs: int64(s.Every), Keep: s.Keep, MountedLimitNs: int64(s.MountedLimit),
+	}
 }
 
 func (r *refusal) schedule(m *wirepb.Schedule) cfs.Schedule {
 	return cfs.Schedule{
 		Dir: cfs.Ino(m.GetDir()), Path: string(m.GetPath()), Name: r.label("schedule name", m.GetName()),
-		Every: time.Duration(m.GetEveryNs()), Keep: m.GetKeep(),
+		Every: time.Duration(m.GetEveryNs()), Keep: m.GetKeep(), MountedLimit: time.Duration(m.GetMountedLimitNs()),
 	}
 }
 

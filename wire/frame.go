@@ -72,6 +72,7 @@ const (
 	OpMonitor    // Monitor, MonitorReply
 	OpSpace      // Space, SpaceReply
 	OpBench      // Bench, BenchReply or a payload
+	OpUse        // Use, UseReply
 	opEnd
 )
 
@@ -85,6 +86,7 @@ var opNames = [opEnd]string{
 	OpTrace: "trace", OpSlow: "slow", OpGateways: "gateways", OpAccessKeys: "access_keys",
 	OpBackup: "backup", OpVolumes: "volumes", OpKeys: "keys", OpReplication: "replication",
 	OpRestripe: "restripe", OpFetchState: "fetch_state", OpMonitor: "monitor", OpSpace: "space", OpBench: "bench",
+	OpUse: "use",
 }
 
 // String is the operation's name in errors and metric labels.

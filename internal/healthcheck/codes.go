@@ -70,6 +70,8 @@ const (
 	ServiceVanished         Code = "service-vanished"
 	IndexStopped            Code = "index-stopped"
 	SnapshotScheduleFailing Code = "snapshot-schedule-failing"
+	SnapshotScheduleMissing Code = "snapshot-schedule-missing"
+	SnapshotOverdue         Code = "snapshot-overdue"
 	FileBackupOld           Code = "file-backup-old"
 	FileBackupFailed        Code = "file-backup-failed"
 	FileBackupSkipped       Code = "file-backup-skipped"

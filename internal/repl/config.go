@@ -1,5 +1,7 @@
 package repl
 
+import "github.com/claudefs/claudefs/cfs"
+
 // The defaults of Config.
 const (
 	DefaultJournalBytes   = 4 << 30
@@ -58,7 +60,17 @@ type Config struct {
 
 	// Policies needs cfs.LevelSharedPolicies.
 	Policies PolicyEpoch
+
+	// The rest needs cfs.LevelContainment.
+
+	// PeerSchedules has the first directories with a snapshot schedule at the peer. TookOver is set
+	// from a promotion until the next demotion, and the list stays as it is meanwhile.
+	PeerSchedules []cfs.Ino
+	TookOver      bool
 }
+
+// MaxPeerSchedules bounds Config.PeerSchedules.
+const MaxPeerSchedules = 256
 
 // Code implements Message.
 func (x *Config) Code(c *Codec) {
@@ -80,14 +92,23 @@ func (x *Config) Code(c *Codec) {
 	c.Extension(x.Extended, func() {
 		c.Flags(&x.Promoted, &x.Held)
 		x.Transition.code(c)
-		c.Extension(func() bool { return x.Policies != 0 }, func() { Uint(c, &x.Policies) })
+		c.Extension(func() bool { return x.Policies != 0 || x.HasSchedules() }, func() {
+			Uint(c, &x.Policies)
+			c.Extension(x.HasSchedules, func() {
+				c.Inos(&x.PeerSchedules)
+				c.Flags(&x.TookOver)
+			})
+		})
 	})
 }
 
 // Extended reports whether a field of cfs.LevelSharing or above is set.
 func (x *Config) Extended() bool {
-	return x.Promoted || x.Held || x.Transition != Transition{} || x.Policies != 0
+	return x.Promoted || x.Held || x.Transition != Transition{} || x.Policies != 0 || x.HasSchedules()
 }
+
+// HasSchedules reports whether a field of cfs.LevelContainment is set.
+func (x *Config) HasSchedules() bool { return len(x.PeerSchedules) > 0 || x.TookOver }
 
 // Counters are above every inode number, link ID and version time that a site has seen.
 type Counters struct{ Inodes, Links, Clock uint64 }

@@ -550,6 +550,7 @@ type Activity struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	SpanMs        uint64                 `protobuf:"varint,1,opt,name=span_ms,json=spanMs,proto3" json:"span_ms,omitempty"`
 	Users         []*UserActivity        `protobuf:"bytes,2,rep,name=users,proto3" json:"users,omitempty"`
+	Jobs          []*JobActivity         `protobuf:"bytes,3,rep,name=jobs,proto3" json:"jobs,omitempty"` // none from a gateway or an older mount
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -598,6 +599,98 @@ func (x *Activity) GetUsers() []*UserActivity {
 	return nil
 }
 
+func (x *Activity) GetJobs() []*JobActivity {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
+// JobActivity is what the processes of a control group did.
+type JobActivity struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Uid           uint32                 `protobuf:"varint,2,opt,name=uid,proto3" json:"uid,omitempty"` // of its callers, apart from root
+	Ops           uint64                 `protobuf:"varint,3,opt,name=ops,proto3" json:"ops,omitempty"`
+	ReadBytes     uint64                 `protobuf:"varint,4,opt,name=read_bytes,json=readBytes,proto3" json:"read_bytes,omitempty"`
+	WrittenBytes  uint64                 `protobuf:"varint,5,opt,name=written_bytes,json=writtenBytes,proto3" json:"written_bytes,omitempty"`
+	WaitNs        uint64                 `protobuf:"varint,6,opt,name=wait_ns,json=waitNs,proto3" json:"wait_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobActivity) Reset() {
+	*x = JobActivity{}
+	mi := &file_wire_wirepb_monitor_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobActivity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobActivity) ProtoMessage() {}
+
+func (x *JobActivity) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_monitor_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobActivity.ProtoReflect.Descriptor instead.
+func (*JobActivity) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_monitor_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *JobActivity) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *JobActivity) GetUid() uint32 {
+	if x != nil {
+		return x.Uid
+	}
+	return 0
+}
+
+func (x *JobActivity) GetOps() uint64 {
+	if x != nil {
+		return x.Ops
+	}
+	return 0
+}
+
+func (x *JobActivity) GetReadBytes() uint64 {
+	if x != nil {
+		return x.ReadBytes
+	}
+	return 0
+}
+
+func (x *JobActivity) GetWrittenBytes() uint64 {
+	if x != nil {
+		return x.WrittenBytes
+	}
+	return 0
+}
+
+func (x *JobActivity) GetWaitNs() uint64 {
+	if x != nil {
+		return x.WaitNs
+	}
+	return 0
+}
+
 type UserActivity struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Uid           uint32                 `protobuf:"varint,1,opt,name=uid,proto3" json:"uid,omitempty"`
@@ -610,7 +703,7 @@ type UserActivity struct {
 
 func (x *UserActivity) Reset() {
 	*x = UserActivity{}
-	mi := &file_wire_wirepb_monitor_proto_msgTypes[7]
+	mi := &file_wire_wirepb_monitor_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -622,7 +715,7 @@ func (x *UserActivity) String() string {
 func (*UserActivity) ProtoMessage() {}
 
 func (x *UserActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_monitor_proto_msgTypes[7]
+	mi := &file_wire_wirepb_monitor_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -635,7 +728,7 @@ func (x *UserActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserActivity.ProtoReflect.Descriptor instead.
 func (*UserActivity) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_monitor_proto_rawDescGZIP(), []int{7}
+	return file_wire_wirepb_monitor_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *UserActivity) GetUid() uint32 {
@@ -678,7 +771,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_wire_wirepb_monitor_proto_msgTypes[8]
+	mi := &file_wire_wirepb_monitor_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -690,7 +783,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_monitor_proto_msgTypes[8]
+	mi := &file_wire_wirepb_monitor_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -703,7 +796,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_monitor_proto_rawDescGZIP(), []int{8}
+	return file_wire_wirepb_monitor_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Outage) GetDevice() uint32 {
@@ -782,10 +875,19 @@ const file_wire_wirepb_monitor_proto_rawDesc = "" +
 	"\x04addr\x18\x04 \x01(\tR\x04addr\x12\x18\n" +
 	"\aversion\x18\x05 \x01(\tR\aversion\x12\x1b\n" +
 	"\tsilent_ms\x18\x06 \x01(\x04R\bsilentMs\x123\n" +
-	"\bactivity\x18\a \x01(\v2\x17.claudefs.wire.ActivityR\bactivity\"V\n" +
+	"\bactivity\x18\a \x01(\v2\x17.claudefs.wire.ActivityR\bactivity\"\x86\x01\n" +
 	"\bActivity\x12\x17\n" +
 	"\aspan_ms\x18\x01 \x01(\x04R\x06spanMs\x121\n" +
-	"\x05users\x18\x02 \x03(\v2\x1b.claudefs.wire.UserActivityR\x05users\"v\n" +
+	"\x05users\x18\x02 \x03(\v2\x1b.claudefs.wire.UserActivityR\x05users\x12.\n" +
+	"\x04jobs\x18\x03 \x03(\v2\x1a.claudefs.wire.JobActivityR\x04jobs\"\xa2\x01\n" +
+	"\vJobActivity\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\fR\x04name\x12\x10\n" +
+	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
+	"\x03ops\x18\x03 \x01(\x04R\x03ops\x12\x1d\n" +
+	"\n" +
+	"read_bytes\x18\x04 \x01(\x04R\treadBytes\x12#\n" +
+	"\rwritten_bytes\x18\x05 \x01(\x04R\fwrittenBytes\x12\x17\n" +
+	"\await_ns\x18\x06 \x01(\x04R\x06waitNs\"v\n" +
 	"\fUserActivity\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x10\n" +
 	"\x03ops\x18\x02 \x01(\x04R\x03ops\x12\x1d\n" +
@@ -810,7 +912,7 @@ func file_wire_wirepb_monitor_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_monitor_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_wirepb_monitor_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_wire_wirepb_monitor_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_wire_wirepb_monitor_proto_goTypes = []any{
 	(Monitor_Action)(0),  // 0: claudefs.wire.Monitor.Action
 	(*Monitor)(nil),      // 1: claudefs.wire.Monitor
@@ -820,24 +922,26 @@ var file_wire_wirepb_monitor_proto_goTypes = []any{
 	(*Part)(nil),         // 5: claudefs.wire.Part
 	(*ClientInfo)(nil),   // 6: claudefs.wire.ClientInfo
 	(*Activity)(nil),     // 7: claudefs.wire.Activity
-	(*UserActivity)(nil), // 8: claudefs.wire.UserActivity
-	(*Outage)(nil),       // 9: claudefs.wire.Outage
-	nil,                  // 10: claudefs.wire.MonitorReply.FilesEntry
+	(*JobActivity)(nil),  // 8: claudefs.wire.JobActivity
+	(*UserActivity)(nil), // 9: claudefs.wire.UserActivity
+	(*Outage)(nil),       // 10: claudefs.wire.Outage
+	nil,                  // 11: claudefs.wire.MonitorReply.FilesEntry
 }
 var file_wire_wirepb_monitor_proto_depIdxs = []int32{
 	0,  // 0: claudefs.wire.Monitor.action:type_name -> claudefs.wire.Monitor.Action
 	3,  // 1: claudefs.wire.MonitorReply.events:type_name -> claudefs.wire.Event
 	4,  // 2: claudefs.wire.MonitorReply.roster:type_name -> claudefs.wire.Roster
 	6,  // 3: claudefs.wire.MonitorReply.clients:type_name -> claudefs.wire.ClientInfo
-	10, // 4: claudefs.wire.MonitorReply.files:type_name -> claudefs.wire.MonitorReply.FilesEntry
+	11, // 4: claudefs.wire.MonitorReply.files:type_name -> claudefs.wire.MonitorReply.FilesEntry
 	5,  // 5: claudefs.wire.Roster.parts:type_name -> claudefs.wire.Part
 	7,  // 6: claudefs.wire.ClientInfo.activity:type_name -> claudefs.wire.Activity
-	8,  // 7: claudefs.wire.Activity.users:type_name -> claudefs.wire.UserActivity
-	8,  // [8:8] is the sub-list for method output_type
-	8,  // [8:8] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	9,  // 7: claudefs.wire.Activity.users:type_name -> claudefs.wire.UserActivity
+	8,  // 8: claudefs.wire.Activity.jobs:type_name -> claudefs.wire.JobActivity
+	9,  // [9:9] is the sub-list for method output_type
+	9,  // [9:9] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_monitor_proto_init() }
@@ -852,7 +956,7 @@ func file_wire_wirepb_monitor_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_monitor_proto_rawDesc), len(file_wire_wirepb_monitor_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

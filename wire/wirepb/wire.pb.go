@@ -3015,6 +3015,7 @@ type DirSnapshot struct {
 	Schedule      []byte                 `protobuf:"bytes,5,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	CreatedNs     int64                  `protobuf:"fixed64,6,opt,name=created_ns,json=createdNs,proto3" json:"created_ns,omitempty"`
 	HeldBytes     uint64                 `protobuf:"varint,7,opt,name=held_bytes,json=heldBytes,proto3" json:"held_bytes,omitempty"`
+	OverdueNs     int64                  `protobuf:"fixed64,8,opt,name=overdue_ns,json=overdueNs,proto3" json:"overdue_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3098,15 +3099,23 @@ func (x *DirSnapshot) GetHeldBytes() uint64 {
 	return 0
 }
 
+func (x *DirSnapshot) GetOverdueNs() int64 {
+	if x != nil {
+		return x.OverdueNs
+	}
+	return 0
+}
+
 type Schedule struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Dir           uint64                 `protobuf:"fixed64,1,opt,name=dir,proto3" json:"dir,omitempty"`
-	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
-	Name          []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	EveryNs       int64                  `protobuf:"varint,4,opt,name=every_ns,json=everyNs,proto3" json:"every_ns,omitempty"`
-	Keep          uint32                 `protobuf:"varint,5,opt,name=keep,proto3" json:"keep,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Dir            uint64                 `protobuf:"fixed64,1,opt,name=dir,proto3" json:"dir,omitempty"`
+	Path           []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	Name           []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	EveryNs        int64                  `protobuf:"varint,4,opt,name=every_ns,json=everyNs,proto3" json:"every_ns,omitempty"`
+	Keep           uint32                 `protobuf:"varint,5,opt,name=keep,proto3" json:"keep,omitempty"`
+	MountedLimitNs int64                  `protobuf:"varint,6,opt,name=mounted_limit_ns,json=mountedLimitNs,proto3" json:"mounted_limit_ns,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Schedule) Reset() {
@@ -3170,6 +3179,13 @@ func (x *Schedule) GetEveryNs() int64 {
 func (x *Schedule) GetKeep() uint32 {
 	if x != nil {
 		return x.Keep
+	}
+	return 0
+}
+
+func (x *Schedule) GetMountedLimitNs() int64 {
+	if x != nil {
+		return x.MountedLimitNs
 	}
 	return 0
 }
@@ -3849,6 +3865,9 @@ type Change struct {
 	Extents       []*Extent              `protobuf:"bytes,18,rep,name=extents,proto3" json:"extents,omitempty"`
 	Other         uint64                 `protobuf:"fixed64,19,opt,name=other,proto3" json:"other,omitempty"`
 	Origin        uint32                 `protobuf:"varint,20,opt,name=origin,proto3" json:"origin,omitempty"`
+	Client        []byte                 `protobuf:"bytes,21,opt,name=client,proto3" json:"client,omitempty"`
+	DirPath       []byte                 `protobuf:"bytes,22,opt,name=dir_path,json=dirPath,proto3" json:"dir_path,omitempty"`
+	NewDirPath    []byte                 `protobuf:"bytes,23,opt,name=new_dir_path,json=newDirPath,proto3" json:"new_dir_path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4021,6 +4040,27 @@ func (x *Change) GetOrigin() uint32 {
 		return x.Origin
 	}
 	return 0
+}
+
+func (x *Change) GetClient() []byte {
+	if x != nil {
+		return x.Client
+	}
+	return nil
+}
+
+func (x *Change) GetDirPath() []byte {
+	if x != nil {
+		return x.DirPath
+	}
+	return nil
+}
+
+func (x *Change) GetNewDirPath() []byte {
+	if x != nil {
+		return x.NewDirPath
+	}
+	return nil
 }
 
 type Consumer struct {
@@ -4421,17 +4461,18 @@ func (x *WatchReply) GetRecalls() []*Recall {
 }
 
 type Recall struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Kind          uint32                 `protobuf:"varint,2,opt,name=kind,proto3" json:"kind,omitempty"`
-	Ino           uint64                 `protobuf:"fixed64,3,opt,name=ino,proto3" json:"ino,omitempty"`
-	Dir           uint64                 `protobuf:"fixed64,4,opt,name=dir,proto3" json:"dir,omitempty"`
-	Name          []byte                 `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
-	Held          bool                   `protobuf:"varint,6,opt,name=held,proto3" json:"held,omitempty"`                               // an inode that may have been open: a hold was made for the session, to be released if it is not
-	Flush         bool                   `protobuf:"varint,7,opt,name=flush,proto3" json:"flush,omitempty"`                             // a share: do not answer until the dirty data is committed
-	Idle          bool                   `protobuf:"varint,8,opt,name=idle,proto3" json:"idle,omitempty"`                               // a report: return the exclusive lease instead, unless the inode is open; attributes: only say whether it is
-	MapVersion    uint64                 `protobuf:"varint,9,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"` // a sync: the least version that the session must have when it answers
-	AttrsOnly     bool                   `protobuf:"varint,10,opt,name=attrs_only,json=attrsOnly,proto3" json:"attrs_only,omitempty"`   // attributes: the content stays, and the session may keep its lease on that
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Kind  uint32                 `protobuf:"varint,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Ino   uint64                 `protobuf:"fixed64,3,opt,name=ino,proto3" json:"ino,omitempty"`
+	Dir   uint64                 `protobuf:"fixed64,4,opt,name=dir,proto3" json:"dir,omitempty"`
+	Name  []byte                 `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
+	Held  bool                   `protobuf:"varint,6,opt,name=held,proto3" json:"held,omitempty"`   // an inode that may have been open: a hold was made for the session, to be released if it is not
+	Flush bool                   `protobuf:"varint,7,opt,name=flush,proto3" json:"flush,omitempty"` // a share: do not answer until the dirty data is committed
+	Idle  bool                   `protobuf:"varint,8,opt,name=idle,proto3" json:"idle,omitempty"`   // a report: return the exclusive lease instead, unless the inode is open; attributes: only say whether it is;
+	// a sync: commit only the access times, and deliver the UseReport
+	MapVersion    uint64 `protobuf:"varint,9,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"` // a sync: the least version that the session must have when it answers
+	AttrsOnly     bool   `protobuf:"varint,10,opt,name=attrs_only,json=attrsOnly,proto3" json:"attrs_only,omitempty"`   // attributes: the content stays, and the session may keep its lease on that
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6880,6 +6921,7 @@ type Heartbeat struct {
 	MappedFiles       []*MappedFile          `protobuf:"bytes,41,rep,name=mapped_files,json=mappedFiles,proto3" json:"mapped_files,omitempty"`                      // from a client
 	MountRecovery     *MountRecovery         `protobuf:"bytes,40,opt,name=mount_recovery,json=mountRecovery,proto3" json:"mount_recovery,omitempty"`                // from a client, for some seconds after it has recovered a mount with losses
 	BackupsGiveWay    bool                   `protobuf:"varint,42,opt,name=backups_give_way,json=backupsGiveWay,proto3" json:"backups_give_way,omitempty"`          // from a server: it would replace the scheduled backups to free space
+	Use               *UseReport             `protobuf:"bytes,43,opt,name=use,proto3" json:"use,omitempty"`                                                         // from a client; absent from an older one
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -7094,6 +7136,13 @@ func (x *Heartbeat) GetBackupsGiveWay() bool {
 		return x.BackupsGiveWay
 	}
 	return false
+}
+
+func (x *Heartbeat) GetUse() *UseReport {
+	if x != nil {
+		return x.Use
+	}
+	return nil
 }
 
 // MountRecovery counts what a mount lost with its daemon. If both are 0, the losses are unknown.
@@ -8883,21 +8932,24 @@ type StatusReply struct {
 	FileBackup      *FileBackup            `protobuf:"bytes,30,opt,name=file_backup,json=fileBackup,proto3" json:"file_backup,omitempty"`                   // absent if the server does not know
 	Mutes           []*Mute                `protobuf:"bytes,31,rep,name=mutes,proto3" json:"mutes,omitempty"`                                               // only for administrators, servers and monitors
 	// The rest comes only from the leader.
-	StalledVoters    []uint32           `protobuf:"varint,20,rep,packed,name=stalled_voters,json=stalledVoters,proto3" json:"stalled_voters,omitempty"` // that do not append to their logs
-	SessionFaults    []*SessionFault    `protobuf:"bytes,21,rep,name=session_faults,json=sessionFaults,proto3" json:"session_faults,omitempty"`
-	Losses           []*Loss            `protobuf:"bytes,25,rep,name=losses,proto3" json:"losses,omitempty"`                              // recent ones, the last of each client
-	MappedFiles      []*MappedFile      `protobuf:"bytes,41,rep,name=mapped_files,json=mappedFiles,proto3" json:"mapped_files,omitempty"` // the first few that two clients have reported
-	Outages          []*Outage          `protobuf:"bytes,28,rep,name=outages,proto3" json:"outages,omitempty"`
-	MetadataFull     bool               `protobuf:"varint,22,opt,name=metadata_full,json=metadataFull,proto3" json:"metadata_full,omitempty"` // as in HeartbeatReply
-	FailingSchedules uint32             `protobuf:"varint,23,opt,name=failing_schedules,json=failingSchedules,proto3" json:"failing_schedules,omitempty"`
-	Scans            []*Scan            `protobuf:"bytes,40,rep,name=scans,proto3" json:"scans,omitempty"`                                               // that are running, summed over the servers
-	ScheduleFailures []*ScheduleFailure `protobuf:"bytes,24,rep,name=schedule_failures,json=scheduleFailures,proto3" json:"schedule_failures,omitempty"` // the first few of those
-	GrantFaults      []*GrantFault      `protobuf:"bytes,50,rep,name=grant_faults,json=grantFaults,proto3" json:"grant_faults,omitempty"`                // the first few of each kind
-	GrantFaultCount  uint32             `protobuf:"varint,51,opt,name=grant_fault_count,json=grantFaultCount,proto3" json:"grant_fault_count,omitempty"`
-	EndingTokens     []*EndingToken     `protobuf:"bytes,52,rep,name=ending_tokens,json=endingTokens,proto3" json:"ending_tokens,omitempty"` // the first few
-	WriteSpace       *WriteSpace        `protobuf:"bytes,53,opt,name=write_space,json=writeSpace,proto3" json:"write_space,omitempty"`       // absent from an older leader
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	StalledVoters        []uint32           `protobuf:"varint,20,rep,packed,name=stalled_voters,json=stalledVoters,proto3" json:"stalled_voters,omitempty"` // that do not append to their logs
+	SessionFaults        []*SessionFault    `protobuf:"bytes,21,rep,name=session_faults,json=sessionFaults,proto3" json:"session_faults,omitempty"`
+	Losses               []*Loss            `protobuf:"bytes,25,rep,name=losses,proto3" json:"losses,omitempty"`                              // recent ones, the last of each client
+	MappedFiles          []*MappedFile      `protobuf:"bytes,41,rep,name=mapped_files,json=mappedFiles,proto3" json:"mapped_files,omitempty"` // the first few that two clients have reported
+	Outages              []*Outage          `protobuf:"bytes,28,rep,name=outages,proto3" json:"outages,omitempty"`
+	MetadataFull         bool               `protobuf:"varint,22,opt,name=metadata_full,json=metadataFull,proto3" json:"metadata_full,omitempty"` // as in HeartbeatReply
+	FailingSchedules     uint32             `protobuf:"varint,23,opt,name=failing_schedules,json=failingSchedules,proto3" json:"failing_schedules,omitempty"`
+	Scans                []*Scan            `protobuf:"bytes,40,rep,name=scans,proto3" json:"scans,omitempty"`                                               // that are running, summed over the servers
+	ScheduleFailures     []*ScheduleFailure `protobuf:"bytes,24,rep,name=schedule_failures,json=scheduleFailures,proto3" json:"schedule_failures,omitempty"` // the first few of those
+	GrantFaults          []*GrantFault      `protobuf:"bytes,50,rep,name=grant_faults,json=grantFaults,proto3" json:"grant_faults,omitempty"`                // the first few of each kind
+	GrantFaultCount      uint32             `protobuf:"varint,51,opt,name=grant_fault_count,json=grantFaultCount,proto3" json:"grant_fault_count,omitempty"`
+	EndingTokens         []*EndingToken     `protobuf:"bytes,52,rep,name=ending_tokens,json=endingTokens,proto3" json:"ending_tokens,omitempty"`             // the first few
+	WriteSpace           *WriteSpace        `protobuf:"bytes,53,opt,name=write_space,json=writeSpace,proto3" json:"write_space,omitempty"`                   // absent from an older leader
+	OverdueSnapshots     []*OverdueSnapshot `protobuf:"bytes,54,rep,name=overdue_snapshots,json=overdueSnapshots,proto3" json:"overdue_snapshots,omitempty"` // the first few
+	OverdueSnapshotCount uint32             `protobuf:"varint,55,opt,name=overdue_snapshot_count,json=overdueSnapshotCount,proto3" json:"overdue_snapshot_count,omitempty"`
+	MissingSchedules     [][]byte           `protobuf:"bytes,56,rep,name=missing_schedules,json=missingSchedules,proto3" json:"missing_schedules,omitempty"` // paths that had a schedule at the other site
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *StatusReply) Reset() {
@@ -9168,6 +9220,104 @@ func (x *StatusReply) GetWriteSpace() *WriteSpace {
 	return nil
 }
 
+func (x *StatusReply) GetOverdueSnapshots() []*OverdueSnapshot {
+	if x != nil {
+		return x.OverdueSnapshots
+	}
+	return nil
+}
+
+func (x *StatusReply) GetOverdueSnapshotCount() uint32 {
+	if x != nil {
+		return x.OverdueSnapshotCount
+	}
+	return 0
+}
+
+func (x *StatusReply) GetMissingSchedules() [][]byte {
+	if x != nil {
+		return x.MissingSchedules
+	}
+	return nil
+}
+
+// OverdueSnapshot is a snapshot that its schedule keeps only because it is mounted.
+type OverdueSnapshot struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Client        []byte                 `protobuf:"bytes,3,opt,name=client,proto3" json:"client,omitempty"` // one of those that have mounted it
+	Mounts        uint32                 `protobuf:"varint,4,opt,name=mounts,proto3" json:"mounts,omitempty"`
+	UntilNs       int64                  `protobuf:"fixed64,5,opt,name=until_ns,json=untilNs,proto3" json:"until_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OverdueSnapshot) Reset() {
+	*x = OverdueSnapshot{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OverdueSnapshot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OverdueSnapshot) ProtoMessage() {}
+
+func (x *OverdueSnapshot) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OverdueSnapshot.ProtoReflect.Descriptor instead.
+func (*OverdueSnapshot) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
+}
+
+func (x *OverdueSnapshot) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *OverdueSnapshot) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *OverdueSnapshot) GetClient() []byte {
+	if x != nil {
+		return x.Client
+	}
+	return nil
+}
+
+func (x *OverdueSnapshot) GetMounts() uint32 {
+	if x != nil {
+		return x.Mounts
+	}
+	return 0
+}
+
+func (x *OverdueSnapshot) GetUntilNs() int64 {
+	if x != nil {
+		return x.UntilNs
+	}
+	return 0
+}
+
 // WriteSpace is the state by which the leader grants and refuses space to writers.
 type WriteSpace struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -9180,7 +9330,7 @@ type WriteSpace struct {
 
 func (x *WriteSpace) Reset() {
 	*x = WriteSpace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9192,7 +9342,7 @@ func (x *WriteSpace) String() string {
 func (*WriteSpace) ProtoMessage() {}
 
 func (x *WriteSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9205,7 +9355,7 @@ func (x *WriteSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteSpace.ProtoReflect.Descriptor instead.
 func (*WriteSpace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *WriteSpace) GetFull() bool {
@@ -9240,7 +9390,7 @@ type SpaceRefusal struct {
 
 func (x *SpaceRefusal) Reset() {
 	*x = SpaceRefusal{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9252,7 +9402,7 @@ func (x *SpaceRefusal) String() string {
 func (*SpaceRefusal) ProtoMessage() {}
 
 func (x *SpaceRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9265,7 +9415,7 @@ func (x *SpaceRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRefusal.ProtoReflect.Descriptor instead.
 func (*SpaceRefusal) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SpaceRefusal) GetAgeMs() uint64 {
@@ -9293,7 +9443,7 @@ type FileBackup struct {
 
 func (x *FileBackup) Reset() {
 	*x = FileBackup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9305,7 +9455,7 @@ func (x *FileBackup) String() string {
 func (*FileBackup) ProtoMessage() {}
 
 func (x *FileBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9318,7 +9468,7 @@ func (x *FileBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileBackup.ProtoReflect.Descriptor instead.
 func (*FileBackup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *FileBackup) GetCreatedNs() int64 {
@@ -9364,7 +9514,7 @@ type Admin struct {
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9376,7 +9526,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9389,7 +9539,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -9537,7 +9687,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9549,7 +9699,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9562,7 +9712,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -9608,7 +9758,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9620,7 +9770,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9633,7 +9783,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -9692,7 +9842,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9704,7 +9854,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9717,7 +9867,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *OpStats) GetName() string {
@@ -9765,7 +9915,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9777,7 +9927,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9790,7 +9940,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -9820,7 +9970,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9832,7 +9982,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9845,7 +9995,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -9886,7 +10036,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9898,7 +10048,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9911,7 +10061,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -9931,7 +10081,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9943,7 +10093,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9956,7 +10106,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -9990,7 +10140,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10002,7 +10152,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10015,7 +10165,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -10088,7 +10238,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10100,7 +10250,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10113,7 +10263,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *OpStage) GetName() string {
@@ -10177,7 +10327,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10189,7 +10339,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10202,7 +10352,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -10337,7 +10487,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10349,7 +10499,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10362,7 +10512,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *HostReport) GetVolatileStorage() []byte {
@@ -10403,7 +10553,7 @@ type RoundTrip struct {
 
 func (x *RoundTrip) Reset() {
 	*x = RoundTrip{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10415,7 +10565,7 @@ func (x *RoundTrip) String() string {
 func (*RoundTrip) ProtoMessage() {}
 
 func (x *RoundTrip) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10428,7 +10578,7 @@ func (x *RoundTrip) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoundTrip.ProtoReflect.Descriptor instead.
 func (*RoundTrip) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *RoundTrip) GetNode() uint32 {
@@ -10458,7 +10608,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10470,7 +10620,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10483,7 +10633,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -10547,7 +10697,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10559,7 +10709,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10572,7 +10722,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -10762,7 +10912,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10774,7 +10924,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10787,7 +10937,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -10823,7 +10973,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10835,7 +10985,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10848,7 +10998,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Check) GetId() uint64 {
@@ -10875,7 +11025,7 @@ type Restripe struct {
 
 func (x *Restripe) Reset() {
 	*x = Restripe{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10887,7 +11037,7 @@ func (x *Restripe) String() string {
 func (*Restripe) ProtoMessage() {}
 
 func (x *Restripe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10900,7 +11050,7 @@ func (x *Restripe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restripe.ProtoReflect.Descriptor instead.
 func (*Restripe) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Restripe) GetWindow() *Window {
@@ -10919,7 +11069,7 @@ type RestripeReply struct {
 
 func (x *RestripeReply) Reset() {
 	*x = RestripeReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10931,7 +11081,7 @@ func (x *RestripeReply) String() string {
 func (*RestripeReply) ProtoMessage() {}
 
 func (x *RestripeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10944,7 +11094,7 @@ func (x *RestripeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestripeReply.ProtoReflect.Descriptor instead.
 func (*RestripeReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *RestripeReply) GetRewritten() bool {
@@ -10970,7 +11120,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10982,7 +11132,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10995,7 +11145,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -11065,7 +11215,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11077,7 +11227,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11090,7 +11240,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -11160,7 +11310,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11172,7 +11322,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11185,7 +11335,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -11255,7 +11405,7 @@ type SnapshotReply struct {
 
 func (x *SnapshotReply) Reset() {
 	*x = SnapshotReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11267,7 +11417,7 @@ func (x *SnapshotReply) String() string {
 func (*SnapshotReply) ProtoMessage() {}
 
 func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11280,7 +11430,7 @@ func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReply.ProtoReflect.Descriptor instead.
 func (*SnapshotReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *SnapshotReply) GetWindow() uint32 {
@@ -11301,7 +11451,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11313,7 +11463,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11326,7 +11476,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -11364,7 +11514,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11376,7 +11526,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11389,7 +11539,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -11443,7 +11593,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11455,7 +11605,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11468,7 +11618,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -11529,7 +11679,7 @@ type ShardRange struct {
 
 func (x *ShardRange) Reset() {
 	*x = ShardRange{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11541,7 +11691,7 @@ func (x *ShardRange) String() string {
 func (*ShardRange) ProtoMessage() {}
 
 func (x *ShardRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11554,7 +11704,7 @@ func (x *ShardRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRange.ProtoReflect.Descriptor instead.
 func (*ShardRange) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *ShardRange) GetDevice() uint32 {
@@ -11618,7 +11768,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11630,7 +11780,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11643,7 +11793,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -11670,7 +11820,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11682,7 +11832,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11695,7 +11845,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -11723,7 +11873,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11735,7 +11885,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11748,7 +11898,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -11784,7 +11934,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11796,7 +11946,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11809,7 +11959,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -11850,7 +12000,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11862,7 +12012,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11875,7 +12025,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{131}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -11905,7 +12055,7 @@ type SessionFault struct {
 
 func (x *SessionFault) Reset() {
 	*x = SessionFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11917,7 +12067,7 @@ func (x *SessionFault) String() string {
 func (*SessionFault) ProtoMessage() {}
 
 func (x *SessionFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11930,7 +12080,7 @@ func (x *SessionFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
 func (*SessionFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{132}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *SessionFault) GetSession() uint64 {
@@ -11972,7 +12122,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11984,7 +12134,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11997,7 +12147,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{133}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *FetchState) GetPiece() uint64 {
@@ -12026,7 +12176,7 @@ type ScheduleFailure struct {
 
 func (x *ScheduleFailure) Reset() {
 	*x = ScheduleFailure{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12038,7 +12188,7 @@ func (x *ScheduleFailure) String() string {
 func (*ScheduleFailure) ProtoMessage() {}
 
 func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12051,7 +12201,7 @@ func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
 func (*ScheduleFailure) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{134}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *ScheduleFailure) GetPath() []byte {
@@ -12087,7 +12237,7 @@ type Mute struct {
 
 func (x *Mute) Reset() {
 	*x = Mute{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12099,7 +12249,7 @@ func (x *Mute) String() string {
 func (*Mute) ProtoMessage() {}
 
 func (x *Mute) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12112,7 +12262,7 @@ func (x *Mute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mute.ProtoReflect.Descriptor instead.
 func (*Mute) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{135}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *Mute) GetCode() string {
@@ -12140,7 +12290,7 @@ var File_wire_wirepb_wire_proto protoreflect.FileDescriptor
 
 const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
-	"\x16wire/wirepb/wire.proto\x12\rclaudefs.wire\x1a\x19wire/wirepb/monitor.proto\"\x91\x04\n" +
+	"\x16wire/wirepb/wire.proto\x12\rclaudefs.wire\x1a\x19wire/wirepb/monitor.proto\x1a\x15wire/wirepb/use.proto\"\x91\x04\n" +
 	"\x05Hello\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -12438,7 +12588,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\tsnapshots\x18\t \x01(\rR\tsnapshots\x12#\n" +
 	"\rscratch_since\x18\n" +
 	" \x01(\x04R\fscratchSince\x12\x1a\n" +
-	"\binherits\x18\v \x01(\bR\binherits\"\xb3\x01\n" +
+	"\binherits\x18\v \x01(\bR\binherits\"\xd2\x01\n" +
 	"\vDirSnapshot\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04root\x18\x02 \x01(\x06R\x04root\x12\x12\n" +
@@ -12448,13 +12598,16 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"created_ns\x18\x06 \x01(\x10R\tcreatedNs\x12\x1d\n" +
 	"\n" +
-	"held_bytes\x18\a \x01(\x04R\theldBytes\"s\n" +
+	"held_bytes\x18\a \x01(\x04R\theldBytes\x12\x1d\n" +
+	"\n" +
+	"overdue_ns\x18\b \x01(\x10R\toverdueNs\"\x9d\x01\n" +
 	"\bSchedule\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\x06R\x03dir\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\fR\x04name\x12\x19\n" +
 	"\bevery_ns\x18\x04 \x01(\x03R\aeveryNs\x12\x12\n" +
-	"\x04keep\x18\x05 \x01(\rR\x04keep\"\xa4\x01\n" +
+	"\x04keep\x18\x05 \x01(\rR\x04keep\x12(\n" +
+	"\x10mounted_limit_ns\x18\x06 \x01(\x03R\x0emountedLimitNs\"\xa4\x01\n" +
 	"\fBackupRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x14\n" +
@@ -12507,7 +12660,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x03end\x18\x05 \x01(\x04R\x03end\x12\x10\n" +
 	"\x03pid\x18\x06 \x01(\rR\x03pid\x12\x18\n" +
 	"\asession\x18\a \x01(\x04R\asession\x12\x14\n" +
-	"\x05flock\x18\b \x01(\bR\x05flock\"\xdd\x03\n" +
+	"\x05flock\x18\b \x01(\bR\x05flock\"\xb2\x04\n" +
 	"\x06Change\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\f\n" +
 	"\x01n\x18\x02 \x01(\rR\x01n\x12\x12\n" +
@@ -12529,7 +12682,11 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x03was\x18\x11 \x01(\x04R\x03was\x12/\n" +
 	"\aextents\x18\x12 \x03(\v2\x15.claudefs.wire.ExtentR\aextents\x12\x14\n" +
 	"\x05other\x18\x13 \x01(\x06R\x05other\x12\x16\n" +
-	"\x06origin\x18\x14 \x01(\rR\x06origin\"\x83\x01\n" +
+	"\x06origin\x18\x14 \x01(\rR\x06origin\x12\x16\n" +
+	"\x06client\x18\x15 \x01(\fR\x06client\x12\x19\n" +
+	"\bdir_path\x18\x16 \x01(\fR\adirPath\x12 \n" +
+	"\fnew_dir_path\x18\x17 \x01(\fR\n" +
+	"newDirPath\"\x83\x01\n" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x16\n" +
@@ -12794,7 +12951,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"changed_ns\x18\b \x01(\x10R\tchangedNs\x12,\n" +
 	"\x12reserve_free_bytes\x18\t \x01(\x04R\x10reserveFreeBytes\x124\n" +
 	"\x16reserve_capacity_bytes\x18\n" +
-	" \x01(\x04R\x14reserveCapacityBytes\"\xa4\b\n" +
+	" \x01(\x04R\x14reserveCapacityBytes\"\xd0\b\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12'\n" +
 	"\x04node\x18\x02 \x01(\v2\x13.claudefs.wire.NodeR\x04node\x12/\n" +
@@ -12825,7 +12982,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04loss\x18\x18 \x01(\v2\x13.claudefs.wire.LossR\x04loss\x12<\n" +
 	"\fmapped_files\x18) \x03(\v2\x19.claudefs.wire.MappedFileR\vmappedFiles\x12C\n" +
 	"\x0emount_recovery\x18( \x01(\v2\x1c.claudefs.wire.MountRecoveryR\rmountRecovery\x12(\n" +
-	"\x10backups_give_way\x18* \x01(\bR\x0ebackupsGiveWay\"O\n" +
+	"\x10backups_give_way\x18* \x01(\bR\x0ebackupsGiveWay\x12*\n" +
+	"\x03use\x18+ \x01(\v2\x18.claudefs.wire.UseReportR\x03use\"O\n" +
 	"\rMountRecovery\x12\x1f\n" +
 	"\vlost_inodes\x18\x01 \x01(\rR\n" +
 	"lostInodes\x12\x1d\n" +
@@ -12995,7 +13153,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05users\x18\x02 \x03(\rR\x05users\x12\x16\n" +
 	"\x06claims\x18\x03 \x03(\x06R\x06claims\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05brief\x18\x01 \x01(\bR\x05brief\"\xb5\v\n" +
+	"\x05brief\x18\x01 \x01(\bR\x05brief\"\xe5\f\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -13038,7 +13196,16 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x11grant_fault_count\x183 \x01(\rR\x0fgrantFaultCount\x12?\n" +
 	"\rending_tokens\x184 \x03(\v2\x1a.claudefs.wire.EndingTokenR\fendingTokens\x12:\n" +
 	"\vwrite_space\x185 \x01(\v2\x19.claudefs.wire.WriteSpaceR\n" +
-	"writeSpace\"v\n" +
+	"writeSpace\x12K\n" +
+	"\x11overdue_snapshots\x186 \x03(\v2\x1e.claudefs.wire.OverdueSnapshotR\x10overdueSnapshots\x124\n" +
+	"\x16overdue_snapshot_count\x187 \x01(\rR\x14overdueSnapshotCount\x12+\n" +
+	"\x11missing_schedules\x188 \x03(\fR\x10missingSchedules\"\x84\x01\n" +
+	"\x0fOverdueSnapshot\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\x12\x16\n" +
+	"\x06client\x18\x03 \x01(\fR\x06client\x12\x16\n" +
+	"\x06mounts\x18\x04 \x01(\rR\x06mounts\x12\x19\n" +
+	"\buntil_ns\x18\x05 \x01(\x10R\auntilNs\"v\n" +
 	"\n" +
 	"WriteSpace\x12\x12\n" +
 	"\x04full\x18\x01 \x01(\bR\x04full\x12\x1d\n" +
@@ -13315,7 +13482,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 136)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 137)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),      // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),          // 1: claudefs.wire.Backup.Action
@@ -13417,48 +13584,50 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*Breaks)(nil),              // 97: claudefs.wire.Breaks
 	(*StatusRequest)(nil),       // 98: claudefs.wire.StatusRequest
 	(*StatusReply)(nil),         // 99: claudefs.wire.StatusReply
-	(*WriteSpace)(nil),          // 100: claudefs.wire.WriteSpace
-	(*SpaceRefusal)(nil),        // 101: claudefs.wire.SpaceRefusal
-	(*FileBackup)(nil),          // 102: claudefs.wire.FileBackup
-	(*Admin)(nil),               // 103: claudefs.wire.Admin
-	(*AdminReply)(nil),          // 104: claudefs.wire.AdminReply
-	(*TopReply)(nil),            // 105: claudefs.wire.TopReply
-	(*OpStats)(nil),             // 106: claudefs.wire.OpStats
-	(*HotDir)(nil),              // 107: claudefs.wire.HotDir
-	(*Trace)(nil),               // 108: claudefs.wire.Trace
-	(*Slow)(nil),                // 109: claudefs.wire.Slow
-	(*SlowOp)(nil),              // 110: claudefs.wire.SlowOp
-	(*OpRecord)(nil),            // 111: claudefs.wire.OpRecord
-	(*OpStage)(nil),             // 112: claudefs.wire.OpStage
-	(*InspectReply)(nil),        // 113: claudefs.wire.InspectReply
-	(*HostReport)(nil),          // 114: claudefs.wire.HostReport
-	(*RoundTrip)(nil),           // 115: claudefs.wire.RoundTrip
-	(*FailedDevice)(nil),        // 116: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),          // 117: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),         // 118: claudefs.wire.ReportShard
-	(*Check)(nil),               // 119: claudefs.wire.Check
-	(*Restripe)(nil),            // 120: claudefs.wire.Restripe
-	(*RestripeReply)(nil),       // 121: claudefs.wire.RestripeReply
-	(*CheckReply)(nil),          // 122: claudefs.wire.CheckReply
-	(*Raft)(nil),                // 123: claudefs.wire.Raft
-	(*Snapshot)(nil),            // 124: claudefs.wire.Snapshot
-	(*SnapshotReply)(nil),       // 125: claudefs.wire.SnapshotReply
-	(*ShardKey)(nil),            // 126: claudefs.wire.ShardKey
-	(*PutShard)(nil),            // 127: claudefs.wire.PutShard
-	(*GetShard)(nil),            // 128: claudefs.wire.GetShard
-	(*ShardRange)(nil),          // 129: claudefs.wire.ShardRange
-	(*GetShardReply)(nil),       // 130: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),        // 131: claudefs.wire.DeleteShards
-	(*ListShards)(nil),          // 132: claudefs.wire.ListShards
-	(*ShardInfo)(nil),           // 133: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil),     // 134: claudefs.wire.ListShardsReply
-	(*SessionFault)(nil),        // 135: claudefs.wire.SessionFault
-	(*FetchState)(nil),          // 136: claudefs.wire.FetchState
-	(*ScheduleFailure)(nil),     // 137: claudefs.wire.ScheduleFailure
-	(*Mute)(nil),                // 138: claudefs.wire.Mute
-	(*Activity)(nil),            // 139: claudefs.wire.Activity
-	(*Outage)(nil),              // 140: claudefs.wire.Outage
-	(*Part)(nil),                // 141: claudefs.wire.Part
+	(*OverdueSnapshot)(nil),     // 100: claudefs.wire.OverdueSnapshot
+	(*WriteSpace)(nil),          // 101: claudefs.wire.WriteSpace
+	(*SpaceRefusal)(nil),        // 102: claudefs.wire.SpaceRefusal
+	(*FileBackup)(nil),          // 103: claudefs.wire.FileBackup
+	(*Admin)(nil),               // 104: claudefs.wire.Admin
+	(*AdminReply)(nil),          // 105: claudefs.wire.AdminReply
+	(*TopReply)(nil),            // 106: claudefs.wire.TopReply
+	(*OpStats)(nil),             // 107: claudefs.wire.OpStats
+	(*HotDir)(nil),              // 108: claudefs.wire.HotDir
+	(*Trace)(nil),               // 109: claudefs.wire.Trace
+	(*Slow)(nil),                // 110: claudefs.wire.Slow
+	(*SlowOp)(nil),              // 111: claudefs.wire.SlowOp
+	(*OpRecord)(nil),            // 112: claudefs.wire.OpRecord
+	(*OpStage)(nil),             // 113: claudefs.wire.OpStage
+	(*InspectReply)(nil),        // 114: claudefs.wire.InspectReply
+	(*HostReport)(nil),          // 115: claudefs.wire.HostReport
+	(*RoundTrip)(nil),           // 116: claudefs.wire.RoundTrip
+	(*FailedDevice)(nil),        // 117: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),          // 118: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),         // 119: claudefs.wire.ReportShard
+	(*Check)(nil),               // 120: claudefs.wire.Check
+	(*Restripe)(nil),            // 121: claudefs.wire.Restripe
+	(*RestripeReply)(nil),       // 122: claudefs.wire.RestripeReply
+	(*CheckReply)(nil),          // 123: claudefs.wire.CheckReply
+	(*Raft)(nil),                // 124: claudefs.wire.Raft
+	(*Snapshot)(nil),            // 125: claudefs.wire.Snapshot
+	(*SnapshotReply)(nil),       // 126: claudefs.wire.SnapshotReply
+	(*ShardKey)(nil),            // 127: claudefs.wire.ShardKey
+	(*PutShard)(nil),            // 128: claudefs.wire.PutShard
+	(*GetShard)(nil),            // 129: claudefs.wire.GetShard
+	(*ShardRange)(nil),          // 130: claudefs.wire.ShardRange
+	(*GetShardReply)(nil),       // 131: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),        // 132: claudefs.wire.DeleteShards
+	(*ListShards)(nil),          // 133: claudefs.wire.ListShards
+	(*ShardInfo)(nil),           // 134: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil),     // 135: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),        // 136: claudefs.wire.SessionFault
+	(*FetchState)(nil),          // 137: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil),     // 138: claudefs.wire.ScheduleFailure
+	(*Mute)(nil),                // 139: claudefs.wire.Mute
+	(*Activity)(nil),            // 140: claudefs.wire.Activity
+	(*UseReport)(nil),           // 141: claudefs.wire.UseReport
+	(*Outage)(nil),              // 142: claudefs.wire.Outage
+	(*Part)(nil),                // 143: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
@@ -13562,72 +13731,74 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	75,  // 98: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
 	88,  // 99: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
 	53,  // 100: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	139, // 101: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	140, // 101: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
 	95,  // 102: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
 	94,  // 103: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
 	96,  // 104: claudefs.wire.Heartbeat.mapped_files:type_name -> claudefs.wire.MappedFile
 	74,  // 105: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
-	75,  // 106: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
-	0,   // 107: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
-	78,  // 108: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
-	78,  // 109: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
-	1,   // 110: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
-	2,   // 111: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
-	85,  // 112: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
-	86,  // 113: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
-	87,  // 114: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
-	62,  // 115: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
-	88,  // 116: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
-	90,  // 117: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
-	53,  // 118: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
-	97,  // 119: claudefs.wire.HeartbeatReply.breaks:type_name -> claudefs.wire.Breaks
-	11,  // 120: claudefs.wire.HeartbeatReply.now:type_name -> claudefs.wire.LeaderTime
-	69,  // 121: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	22,  // 122: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	20,  // 123: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	75,  // 124: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	102, // 125: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	138, // 126: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
-	135, // 127: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
-	94,  // 128: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
-	96,  // 129: claudefs.wire.StatusReply.mapped_files:type_name -> claudefs.wire.MappedFile
-	140, // 130: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
-	15,  // 131: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
-	137, // 132: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
-	60,  // 133: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
-	59,  // 134: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
-	100, // 135: claudefs.wire.StatusReply.write_space:type_name -> claudefs.wire.WriteSpace
-	101, // 136: claudefs.wire.WriteSpace.refusal:type_name -> claudefs.wire.SpaceRefusal
-	55,  // 137: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
-	53,  // 138: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
-	106, // 139: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	107, // 140: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	106, // 141: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	110, // 142: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	111, // 143: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	112, // 144: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	117, // 145: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	92,  // 146: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	116, // 147: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	141, // 148: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	114, // 149: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
-	115, // 150: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
-	133, // 151: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
-	126, // 152: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	19,  // 153: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	126, // 154: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	126, // 155: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	129, // 156: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
-	126, // 157: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	126, // 158: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	126, // 159: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	133, // 160: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	91,  // 161: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	162, // [162:162] is the sub-list for method output_type
-	162, // [162:162] is the sub-list for method input_type
-	162, // [162:162] is the sub-list for extension type_name
-	162, // [162:162] is the sub-list for extension extendee
-	0,   // [0:162] is the sub-list for field type_name
+	141, // 106: claudefs.wire.Heartbeat.use:type_name -> claudefs.wire.UseReport
+	75,  // 107: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
+	0,   // 108: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
+	78,  // 109: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
+	78,  // 110: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
+	1,   // 111: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
+	2,   // 112: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
+	85,  // 113: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
+	86,  // 114: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
+	87,  // 115: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
+	62,  // 116: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
+	88,  // 117: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
+	90,  // 118: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	53,  // 119: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
+	97,  // 120: claudefs.wire.HeartbeatReply.breaks:type_name -> claudefs.wire.Breaks
+	11,  // 121: claudefs.wire.HeartbeatReply.now:type_name -> claudefs.wire.LeaderTime
+	69,  // 122: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	22,  // 123: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	20,  // 124: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	75,  // 125: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
+	103, // 126: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
+	139, // 127: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
+	136, // 128: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	94,  // 129: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
+	96,  // 130: claudefs.wire.StatusReply.mapped_files:type_name -> claudefs.wire.MappedFile
+	142, // 131: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	15,  // 132: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
+	138, // 133: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	60,  // 134: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
+	59,  // 135: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
+	101, // 136: claudefs.wire.StatusReply.write_space:type_name -> claudefs.wire.WriteSpace
+	100, // 137: claudefs.wire.StatusReply.overdue_snapshots:type_name -> claudefs.wire.OverdueSnapshot
+	102, // 138: claudefs.wire.WriteSpace.refusal:type_name -> claudefs.wire.SpaceRefusal
+	55,  // 139: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	53,  // 140: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	107, // 141: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	108, // 142: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	107, // 143: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	111, // 144: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	112, // 145: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	113, // 146: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	118, // 147: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	92,  // 148: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	117, // 149: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	143, // 150: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	115, // 151: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
+	116, // 152: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
+	134, // 153: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
+	127, // 154: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	19,  // 155: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	127, // 156: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	127, // 157: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	130, // 158: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
+	127, // 159: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	127, // 160: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	127, // 161: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	134, // 162: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	91,  // 163: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	164, // [164:164] is the sub-list for method output_type
+	164, // [164:164] is the sub-list for method input_type
+	164, // [164:164] is the sub-list for extension type_name
+	164, // [164:164] is the sub-list for extension extendee
+	0,   // [0:164] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -13636,6 +13807,7 @@ func file_wire_wirepb_wire_proto_init() {
 		return
 	}
 	file_wire_wirepb_monitor_proto_init()
+	file_wire_wirepb_use_proto_init()
 	file_wire_wirepb_wire_proto_msgTypes[38].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -13643,7 +13815,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   136,
+			NumMessages:   137,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
