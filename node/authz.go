@@ -55,6 +55,7 @@ var permissions = map[wire.Op]roles{
 	wire.OpFetchState:   servers,
 	wire.OpMonitor:      admins | servers,
 	wire.OpSpace:        admins | servers,
+	wire.OpUse:          admins | servers,
 	wire.OpBench:        admins | servers,
 	wire.OpRestripe:     servers,
 }

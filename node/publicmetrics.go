@@ -11,6 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/internal/hostport"
 	"github.com/claudefs/claudefs/internal/scrape"
+	"github.com/claudefs/claudefs/node/internal/presence"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -61,8 +62,11 @@ func (n *Node) healthyWithoutPaths() error {
 	return nil
 }
 
-// dropPaths replaces gauges that have a path label with their sum.
+// dropPaths replaces gauges that have a path label with their sum. It drops the metrics of jobs,
+// whose names can be the paths of control groups.
 func dropPaths(family *dto.MetricFamily) {
+	isJob := func(label *dto.LabelPair) bool { return label.GetName() == presence.JobLabel }
+	family.Metric = slices.DeleteFunc(family.Metric, func(m *dto.Metric) bool { return slices.ContainsFunc(m.Label, isJob) })
 	isPath := func(label *dto.LabelPair) bool { return label.GetName() == "path" }
 	if len(family.Metric) == 0 || !slices.ContainsFunc(family.Metric[0].Label, isPath) {
 		return

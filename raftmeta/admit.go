@@ -41,7 +41,9 @@ func (n *Node) admitCommand(ctx context.Context, r *wire.Request) (*admission.Ti
 func (n *Node) expediteRecalled(id cfs.SessionID, p *wire.Peer, recalls []*wirepb.Recall) {
 	needsCommit := func(r *wirepb.Recall) bool {
 		switch lease.Kind(r.Kind) {
-		case lease.Report, lease.Exclusive, lease.Share, lease.Sync, lease.Range, lease.Locks:
+		case lease.Sync: // A purge asks every session, and must not let them all overtake.
+			return !r.Idle
+		case lease.Report, lease.Exclusive, lease.Share, lease.Range, lease.Locks:
 			return true
 		}
 		return r.Held

@@ -18,6 +18,7 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/internal/scanbudget"
 	"github.com/claudefs/claudefs/raftmeta/internal/tenants"
 	"github.com/claudefs/claudefs/raftmeta/internal/topology"
+	"github.com/claudefs/claudefs/raftmeta/internal/usetrack"
 	"github.com/claudefs/claudefs/raftmeta/internal/volumes"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -63,6 +64,7 @@ type leaderState struct {
 	feed     *deletefeed.Router
 	scans    scanbudget.Budget
 	atimes   atimeFilter
+	use      *usetrack.Tracker
 	replays  replayKeeper
 	losses   lossLog
 	mapped   mappedFiles
@@ -119,6 +121,7 @@ func (l *loop) stopLeading() {
 func (ls *leaderState) tasks() []control.Task {
 	return []control.Task{
 		ls.sessions.tick,
+		ls.use.Commit,
 		ls.topology.UpdateNodes,
 		ls.dataKeys.AdoptMasterKey,
 		ls.topology.RaiseRedundancy,
@@ -151,7 +154,7 @@ func (ls *leaderState) createServices(ctx context.Context, log serviceLog, raft 
 	})
 	ls.volumes = volumes.New(log, volumes.Config{
 		Now: cfg.Clock.Now, PollInterval: controlInterval, SessionTimeout: cfg.SessionTimeout,
-		Metrics: cfg.Metrics.volumes, Logger: cfg.Logger,
+		Mounts: ls.snapshotMounts, Metrics: cfg.Metrics.volumes, Logger: cfg.Logger,
 	})
 	ls.tenants = tenants.New(log, tenants.Config{SyncSessions: ls.syncSelected, Isolate: cfg.Isolate, ReadExtents: cfg.ReadExtents})
 	ls.census = census.New(log, census.Config{

@@ -108,6 +108,9 @@ func checkCommand(c *cfs.Command, from *wire.Peer) error {
 		if len(c.Ops) > 1 && isServiceTake(c.Ops[i]) {
 			return cfs.Errorf("command", cfs.BadRequest, "operation %d takes a service, and must be the only one", i)
 		}
+		if c.Ops[i].Kind == cfs.OpUnlink && c.Ops[i].Flags != 0 {
+			return cfs.Errorf("command", cfs.BadRequest, "operation %d has flags that only the leader may set", i)
+		}
 		if len(c.Ops[i].Holds) > 0 {
 			return cfs.Errorf("command", cfs.BadRequest, "operation %d holds inodes for other sessions", i)
 		}

@@ -55,6 +55,8 @@ func (n *Node) route(ctx context.Context, r *wire.Request) (wire.Response, error
 		return n.serveBackup(ctx, r)
 	case wire.OpSpace:
 		return n.serveSpace(ctx, r)
+	case wire.OpUse:
+		return n.serveUse(ctx, r)
 	case wire.OpKeys:
 		return n.serveKeys(ctx, r)
 	case wire.OpVolumes:
@@ -202,9 +204,7 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 			return wire.Response{}, err
 		}
 		if m.Last {
-			m.Gateway = nil // It has not been authorized.
-			n.cfg.observeHeartbeat(&m, r.Peer)
-			return wire.Response{Body: reply}, n.endSession(ctx, id, r.Peer)
+			return wire.Response{Body: reply}, n.lastBeat(ctx, ls, &m, r.Peer)
 		}
 		var err error
 		if reply, err = n.sessionBeat(ctx, ls, &m, r.Peer, arrived); err != nil {
@@ -222,13 +222,29 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 	return wire.Response{Body: reply}, nil
 }
 
+// lastBeat handles the heartbeat with which a client ends its session.
+func (n *Node) lastBeat(ctx context.Context, ls *leaderState, m *wirepb.Heartbeat, p *wire.Peer) error {
+	id := cfs.SessionID(m.Session)
+	m.Gateway = nil // It has not been authorized.
+	n.cfg.observeHeartbeat(m, p)
+	// A client that has lost its grant must still be able to end its session.
+	if completeUseReport(m) || confine(n, p, (*tenants.Gate).Heartbeat, m) != nil {
+		m.Use = nil
+	}
+	ls.use.Ending(id, m.Use)
+	ls.commitUseGaps(ctx)
+	return n.endSession(ctx, id, p)
+}
+
 // sessionBeat handles the heartbeat of a session that has been renewed, and goes on.
 func (n *Node) sessionBeat(ctx context.Context, ls *leaderState, m *wirepb.Heartbeat, p *wire.Peer, arrived time.Time) (*wirepb.HeartbeatReply, error) {
 	id := cfs.SessionID(m.Session)
 	m.MappedFiles = m.MappedFiles[:min(len(m.MappedFiles), loss.MaxMappedFiles)]
+	old := completeUseReport(m)
 	if err := confine(n, p, (*tenants.Gate).Heartbeat, m); err != nil {
 		return nil, err
 	}
+	ls.use.Beat(id, m.Use, old)
 	absence, breaks, err := ls.replays.beat(ctx, m)
 	if err != nil {
 		return nil, err

@@ -46,6 +46,8 @@ type sessionKeeper struct {
 	cfg    *Config
 	leases *leases
 	ledger *ledger
+	// losing is called before sessions are ended.
+	losing func(context.Context, ...cfs.SessionID)
 	// changing is held while sessions are suspended or resumed, so that the log has the same order.
 	changing chanlock.Mutex
 	// anySuspended spares lock requests a read of the state. It may be one round late.
@@ -251,15 +253,17 @@ func (k *sessionKeeper) end(ctx context.Context, reasons map[cfs.SessionID]strin
 		return s.suspended
 	}
 	var ops []cfs.Op
+	var ending []cfs.SessionID
 	for _, id := range slices.Sorted(maps.Keys(reasons)) {
 		if len(ops) < fsm.MaxOps && k.update(id, fenceIfSuspended) {
 			k.cfg.Logger.Info("expiring session", "session", id, "reason", reasons[id])
-			ops = append(ops, cfs.Op{Kind: cfs.OpExpireSession, Sess: id})
+			ops, ending = append(ops, cfs.Op{Kind: cfs.OpExpireSession, Sess: id}), append(ending, id)
 		}
 	}
 	if len(ops) == 0 {
 		return nil
 	}
+	k.losing(ctx, ending...)
 	_, err := k.log.Propose(ctx, ops...)
 	return err
 }

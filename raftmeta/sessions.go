@@ -9,36 +9,40 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/invariants"
+	"github.com/claudefs/claudefs/internal/use"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/raftmeta/internal/usetrack"
 	"github.com/claudefs/claudefs/wire"
 )
 
 // loadSessions adds the sessions that were open at the start of the term.
 func (ls *leaderState) loadSessions(r fsm.Reader, open []fsm.Session) error {
 	var writers []cfs.SessionID
+	ls.use = usetrack.New(ls.host, ls.cfg.Clock.Now)
 	for _, s := range open {
 		if !isService(s.Name) {
 			writers = append(writers, s.ID)
+			ls.use.Add(s.ID, s.Name, true)
 		}
 	}
 	ls.keys = auth.NewSessionKeys(open)
 	ls.ledger = newLedger(writers, (&spaceSurvey{ls: ls}).measure, ls.sessions.keepsReservation)
 	ls.meter = newSpaceMeter(ls.ledger.remeasure, func() error { return ls.host.NotLeader("measure free space") })
-	ls.leases.isBackground = ls.sessions.isRestriper
-	ls.sessions = sessionKeeper{log: ls.host, cfg: ls.cfg, leases: ls.leases, ledger: ls.ledger}
+	ls.leases.isBackground = ls.sessions.isBackground
+	ls.sessions = sessionKeeper{log: ls.host, cfg: ls.cfg, leases: ls.leases, ledger: ls.ledger, losing: ls.loseSessions}
 	ls.replays = replayKeeper{log: ls.host, logger: ls.cfg.Logger, sessions: &ls.sessions.sessionTable, leases: ls.leases}
 	ls.lockLeases = lockLeases{log: ls.host, leases: ls.leases, sessions: &ls.sessions, waits: ls.waits, contested: map[cfs.Ino]int{}}
 	err := ls.sessions.load(r, open)
 	return cmp.Or(err, ls.replays.load(r, writers...))
 }
 
-// isService reports whether a session is a server's restriper or replicator, which has no open
-// files, leases or dirty data. Those of the previous leader have usually died with it, and a new
-// leader must not wait for their sessions to expire.
+// isService reports whether a session is a server's restriper, replicator or purge, which has no
+// open files, leases or dirty data. Those of the previous leader have usually died with it, and a
+// new leader must not wait for their sessions to expire.
 func isService(name string) bool {
-	return strings.HasPrefix(name, cfs.RestriperName) || strings.HasPrefix(name, cfs.ReplicatorName)
+	return strings.HasPrefix(name, cfs.RestriperName) || strings.HasPrefix(name, cfs.ReplicatorName) || name == use.PurgerName
 }
 
 // noteSessions records the sessions that a batch of log entries has opened or ended.
@@ -46,8 +50,12 @@ func (ls *leaderState) noteSessions(changes []sessionChange) {
 	for _, c := range changes {
 		if c.ended {
 			ls.keys.Remove(c.id)
-		} else {
-			ls.keys.Add(c.id, c.key)
+			ls.use.Remove(c.id)
+			continue
+		}
+		ls.keys.Add(c.id, c.key)
+		if !isService(c.name) {
+			ls.use.Add(c.id, c.name, false)
 		}
 	}
 	if len(changes) > 0 {
@@ -138,6 +146,7 @@ func (n *Node) expireSession(ctx context.Context, id cfs.SessionID) (string, err
 	if err := ls.fenceSession(ctx, id); err != nil {
 		return "", err
 	}
+	ls.loseSessions(ctx, id)
 	if err := control.CommitAs(ctx, n.raftLog, "session expire", cfs.Op{Kind: cfs.OpExpireSession, Sess: id}); err != nil {
 		return "", err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/invariants"
+	"github.com/claudefs/claudefs/internal/use"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -105,12 +106,19 @@ func (t *sessionTable) keepsReservation(id cfs.SessionID) bool {
 	return t.update(id, func(s *liveness) bool { return !s.suspended || !s.unreserved })
 }
 
+func (t *sessionTable) isSuspended(id cfs.SessionID) bool {
+	return t.update(id, func(s *liveness) bool { return s.suspended })
+}
+
 func (t *sessionTable) isService(id cfs.SessionID) bool {
 	return t.update(id, func(s *liveness) bool { return isService(s.name) })
 }
 
-func (t *sessionTable) isRestriper(id cfs.SessionID) bool {
-	return t.update(id, func(s *liveness) bool { return strings.HasPrefix(s.name, cfs.RestriperName) })
+// isBackground reports whether no application waits for a session's commands.
+func (t *sessionTable) isBackground(id cfs.SessionID) bool {
+	return t.update(id, func(s *liveness) bool {
+		return strings.HasPrefix(s.name, cfs.RestriperName) || s.name == use.PurgerName
+	})
 }
 
 // restartTimers discounts the silence so far.

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -110,6 +111,7 @@ func (s Server) handler(sources ...prometheus.Gatherer) http.Handler {
 			for _, family := range families {
 				s.Redact(family)
 			}
+			families = slices.DeleteFunc(families, func(f *dto.MetricFamily) bool { return len(f.Metric) == 0 })
 		}
 		return families, err
 	}

@@ -20,7 +20,8 @@ const trimAtOnce = 64
 // journalWriter records changes for the journal's consumers, and trims the journal.
 type journalWriter struct {
 	*command
-	notes *notes // nil if there is no consumer
+	notes  *notes // nil if there is no consumer
+	client string // the name of the command's session
 }
 
 // notes lists the inode and attribute rows that the current operation has written, in order.
@@ -192,6 +193,7 @@ func (jw *journalWriter) record(c *cfs.Change) {
 	if jw.merging {
 		c.Origin = 1 - c.Origin
 	}
+	jw.addPaths(c)
 	jw.notes.n++
 	r := schema.ChangeRow{Change: *c, Seq: jw.Counter(schema.JournalNext), Pos: jw.Counter(schema.JournalEnd)}
 	key, val := schema.ChangeKey(c.Index, c.N), schema.EncodeChange(&r)
@@ -201,6 +203,21 @@ func (jw *journalWriter) record(c *cfs.Change) {
 	}
 	jw.SetCounter(schema.JournalNext, r.Seq+1)
 	jw.SetCounter(schema.JournalEnd, r.Pos+uint64(len(key)+len(val)))
+}
+
+// addPaths says where a name was removed, and by which client. A consumer could not find that out
+// later, because the directory and the session may be gone by then.
+func (jw *journalWriter) addPaths(c *cfs.Change) {
+	if c.Kind != cfs.OpUnlink && c.Kind != cfs.OpRmdir && c.Kind != cfs.OpRename || !jw.features().contained {
+		return
+	}
+	if c.Kind == cfs.OpRename && (c.Attr.IsDir() || c.Flags == cfs.RenameExchange) {
+		jw.paths.forget()
+	}
+	c.Client, c.DirPath = jw.client, jw.paths.of(&jw.view, c.Dir).path
+	if c.Kind == cfs.OpRename {
+		c.NewDirPath = jw.paths.of(&jw.view, c.NewDir).path
+	}
 }
 
 // trim deletes up to limit records that no consumer needs, and returns their number.

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/use"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
@@ -39,6 +40,9 @@ func (t *tx) raiseLevel(level cfs.Level) {
 	}
 	if old < cfs.LevelVolumes && level >= cfs.LevelVolumes {
 		t.startVolumes()
+	}
+	if old < cfs.LevelContainment && t.Counter(schema.Inodes) > 1 {
+		t.noteGap(use.Upgrade, cfs.RootIno, "")
 	}
 	// It may have been restored to a time before the sites began to share policies.
 	if old < cfs.LevelSharedPolicies && t.Counter(schema.RewoundIndex) != 0 {

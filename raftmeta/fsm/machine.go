@@ -93,7 +93,7 @@ func (m *Machine) Apply(kv KV, index uint64, stampNS int64, cmd *cfs.Command) (*
 			base()
 			return t.finish(kv, done)
 		}
-		t.session = sess
+		t.session, t.journal.client = sess, sess.Name
 		if m.SkipLateChecks {
 			t.since = 0
 		}
@@ -288,6 +288,8 @@ var handlers = [256]func(t *tx, op *cfs.Op, res *cfs.Result) cfs.Kind{
 	cfs.OpCheckpoint:     (*tx).checkpoint,
 	cfs.OpReplay:         (*tx).replayStep,
 	cfs.OpAcquireFile:    (*tx).acquireFile,
+	cfs.OpNoteUseGap:     (*tx).noteUseGap,
+	cfs.OpMarkOverdue:    (*tx).markOverdue,
 	cfs.OpMergePolicy:    func(t *tx, op *cfs.Op, _ *cfs.Result) cfs.Kind { return policyWriter{t}.update(op) },
 	cfs.OpService: func(t *tx, op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return serviceTable{&t.command, t.session}.apply(op, res)

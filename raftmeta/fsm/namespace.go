@@ -234,6 +234,9 @@ func (t *tx) link(op *cfs.Op, res *cfs.Result) cfs.Kind {
 }
 
 func (t *tx) unlink(op *cfs.Op, res *cfs.Result) cfs.Kind {
+	if op.Flags == cfs.UnlinkIfUnused && t.features().contained && !t.isUnused(op) {
+		return cfs.KindOK
+	}
 	dir, k := t.dir(op.Dir)
 	if k != cfs.KindOK {
 		return k

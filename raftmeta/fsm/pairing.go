@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/internal/use"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
@@ -22,7 +23,8 @@ func (t *tx) setReplication(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	old := t.replicationConfig()
 	switch {
 	case len(op.Value) > repl.MaxConfigBytes || repl.Decode(op.Value, &c) != nil || c.Site > 1 || c.Clock > math.MaxInt64,
-		c.Extended() && !t.features().sharing, c.Policies != 0 && t.Level() < cfs.LevelSharedPolicies:
+		c.Extended() && !t.features().sharing, c.Policies != 0 && t.Level() < cfs.LevelSharedPolicies,
+		c.HasSchedules() && !t.features().contained:
 		return cfs.Invalid
 	case c.Revision != old.Revision+1:
 		return cfs.Conflict
@@ -63,6 +65,9 @@ func (t *tx) pair(c *repl.Config) cfs.Kind {
 	}
 	if k != cfs.KindOK {
 		return k
+	}
+	if t.Counter(schema.Pairing) != 0 {
+		t.noteGap(use.SecondSite, cfs.RootIno, "")
 	}
 	t.SetCounter(schema.Pairing, c.Pairing)
 	t.outbox.resetStream(c.Pairing)

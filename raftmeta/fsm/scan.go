@@ -83,7 +83,7 @@ func (s *inodeScan) requested() (found []*schema.Inode) {
 		if i < s.q.Ino {
 			continue
 		}
-		if n, ok := s.t.inode(i); ok && n.Nlink > 0 {
+		if n, ok := s.t.inode(i); ok && n.Nlink > 0 && n.Gen <= s.newest {
 			found = append(found, n)
 		}
 	}

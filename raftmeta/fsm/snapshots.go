@@ -124,6 +124,17 @@ func (t *tx) deleteSnapshot(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	return cfs.KindOK
 }
 
+func (t *tx) markOverdue(op *cfs.Op, _ *cfs.Result) cfs.Kind {
+	if s, ok := t.snapshotAt(schema.SnapshotNameKey(op.Ino, op.Name)); ok { // It may have been deleted.
+		if s.OverdueNS = 0; op.Hold {
+			s.OverdueNS = t.Now
+		}
+		t.set(schema.SnapshotKey(s.ID), schema.EncodeSnapshot(s))
+		t.forgetFeatures()
+	}
+	return cfs.KindOK
+}
+
 // hidesSnapshots reports whether a new entry would hide the snapshots of a directory. A write-back
 // may do so, because it must not fail.
 func hidesSnapshots(dir *schema.Inode, name string, op *cfs.Op) bool {
@@ -198,7 +209,7 @@ func (qr *querier) namedSnapshots(q *cfs.Query, a *cfs.Answer) (all []*schema.Sn
 func (qr *querier) listSnapshots(q *cfs.Query, a *cfs.Answer) {
 	for _, s := range qr.namedSnapshots(q, a) {
 		a.Snapshots = append(a.Snapshots, cfs.Snapshot{
-			ID: s.ID, Root: s.Root(), Name: s.Name, Schedule: s.Schedule, CreatedNS: s.CreatedNS, HeldBytes: s.Held,
+			ID: s.ID, Root: s.Root(), Name: s.Name, Schedule: s.Schedule, CreatedNS: s.CreatedNS, HeldBytes: s.Held, OverdueNS: s.OverdueNS,
 		})
 	}
 	a.Snapshots = withPaths(qr, a, a.Snapshots, func(s *cfs.Snapshot) (cfs.Ino, *string) { return s.Root.Live(), &s.Path })
@@ -225,6 +236,9 @@ func (t *tx) setSchedule(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 		return cfs.NoSpace
 	}
 	s := cfs.Schedule{Every: time.Duration(op.Index), Keep: op.Flags, Path: t.path(op.Ino)}
+	if t.features().contained {
+		s.MountedLimit = time.Duration(min(op.Attr.Size, uint64(cfs.MaxSnapshotInterval)))
+	}
 	t.set(key, t.Encode().Schedule(&s, t.features().sharing))
 	return cfs.KindOK
 }

@@ -35,6 +35,7 @@ type command struct {
 	sess   cfs.SessionID
 	since  uint64 // schema.Replay.Since of that session
 	reaped int    // rows that count against maxReaped
+	paths  dirPaths
 }
 
 // tx executes operations on the namespace. Each part owns some tables, and never calls tx.

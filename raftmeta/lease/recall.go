@@ -50,6 +50,8 @@ type Wait struct {
 	Shared bool     // a session of which it is not known whether it has the inode open may have it
 	// Unsynced is set if a session has answered a Sync without committing anything.
 	Unsynced bool
+	// Answered has the sessions that have served a Sync. The others' may end without an answer.
+	Answered []cfs.SessionID
 	// Background marks a wait that is no reason to end a silent session.
 	Background bool
 	// Late marks the wait of a command that replays after an absence.
@@ -418,6 +420,9 @@ func (t *Table) Ack(id cfs.SessionID, recall uint64, a Answer, attr *cfs.Attr) {
 	case r.Key.Kind == Sync:
 		for _, w := range r.waits {
 			w.Unsynced = w.Unsynced || a != Synced
+			if a == Synced {
+				w.Answered = append(w.Answered, id)
+			}
 		}
 	case r.Key.Kind == Range:
 		t.Ranges.Return(id, r.Key.Ino)

@@ -20,6 +20,21 @@ func (t *Table) Sync(w *Wait, id cfs.SessionID, now time.Duration) {
 	}
 }
 
+// SyncReads is like Sync, but the session commits only its access times.
+func (t *Table) SyncReads(w *Wait, id cfs.SessionID, now time.Duration) {
+	if s := t.sessions[id]; s != nil {
+		t.recall(s, Key{Kind: Sync, Flush: true, Idle: true}, w, now)
+	}
+}
+
+// LeasedSnapshots returns the slots of the snapshots in which a session has leases.
+func (t *Table) LeasedSnapshots(id cfs.SessionID) []uint16 {
+	if s := t.sessions[id]; s != nil {
+		return slices.Sorted(maps.Keys(s.snapshotLeases))
+	}
+	return nil
+}
+
 // Awaited returns the sessions that w is waiting for.
 func (w *Wait) Awaited() (ids []cfs.SessionID) {
 	for _, r := range w.recalls {

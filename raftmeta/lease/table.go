@@ -43,7 +43,7 @@ type Key struct {
 	// Flush marks a Sync, or a Share between two writers. It ends only with an answer or with the session.
 	Flush bool
 	// Idle marks a Report that asks for the exclusive lease itself, unless the inode is open. With
-	// Attr, it only asks whether the inode is open.
+	// Attr, it only asks whether the inode is open. With Sync, it asks only for access times.
 	Idle bool
 	// AttrsOnly marks the change or the recall of an Attr that leaves the content as it is.
 	AttrsOnly bool

@@ -16,7 +16,7 @@ import (
 const (
 	// maxReports covers wire.MaxActivityWindow at the rate at which clients report.
 	maxReports = 32
-	// pageRows bounds the clients and users in one reply, apart from the users of its last client.
+	// pageRows bounds the clients, users and jobs in one reply, apart from those of its last client.
 	pageRows = 2048
 	// silentAfter is when a session leaves the table, and its part has vanished.
 	silentAfter = 10 * time.Second
@@ -33,6 +33,9 @@ type Sighting struct {
 
 // Table lists the sessions that send heartbeats. The cluster's limit on sessions bounds it.
 type Table struct {
+	// Jobs has the totals of the jobs in all reports.
+	Jobs JobTotals
+
 	mu       sync.Mutex
 	sessions map[uint64]*session
 	seen     map[PartID]Sighting // since the last call of Sightings
@@ -74,7 +77,8 @@ func (t *Table) Heartbeat(m *wirepb.Heartbeat, from *wire.Peer, now time.Time) (
 		s.part = PartID{g.Protocol + " gateway", g.Addr}
 	}
 	s.peer, s.seen = from, now
-	if a := m.Activity; a.GetSpanMs() > 0 && len(a.Users) <= top.MaxUsers+1 {
+	if a := m.Activity; a.GetSpanMs() > 0 && isWithinLimits(a) {
+		t.Jobs.add(a.Jobs, now)
 		s.reports = append(slices.Delete(s.reports, 0, max(len(s.reports)+1-maxReports, 0)), report{a, now})
 	}
 	if t.see(s.part, Sighting{now, m.Last}); m.Last {
@@ -82,6 +86,11 @@ func (t *Table) Heartbeat(m *wirepb.Heartbeat, from *wire.Peer, now time.Time) (
 	}
 	overtakes, s.overtaking = m.Overtaking && !s.overtaking, m.Overtaking
 	return overtakes
+}
+
+func isWithinLimits(a *wirepb.Activity) bool {
+	return len(a.Users) <= top.MaxUsers+1 && len(a.Jobs) <= top.MaxReportedJobs+1 &&
+		!slices.ContainsFunc(a.Jobs, func(j *wirepb.JobActivity) bool { return len(j.Name) > top.MaxJobName })
 }
 
 // Recovery returns the report of a recovered mount in a heartbeat that the table has recorded. It
@@ -139,7 +148,8 @@ func (t *Table) Page(after uint64, window time.Duration, now time.Time) *wirepb.
 			SilentMs: uint64(max(now.Sub(s.seen), 0).Milliseconds()), Activity: s.activity(now.Add(-window)),
 		}
 		r.Clients = append(r.Clients, c)
-		if rows += 1 + len(c.Activity.GetUsers()); rows >= pageRows {
+		rows += 1 + len(c.Activity.GetUsers()) + len(c.Activity.GetJobs())
+		if rows >= pageRows {
 			r.Next = id
 			break
 		}
@@ -149,7 +159,7 @@ func (t *Table) Page(after uint64, window time.Duration, now time.Time) *wirepb.
 
 // activity returns the sum of the reports after a time, or nil if there are none.
 func (s *session) activity(after time.Time) *wirepb.Activity {
-	sum, users := &wirepb.Activity{}, map[uint32]*wirepb.UserActivity{}
+	sum, users, jobs := &wirepb.Activity{}, map[uint32]*wirepb.UserActivity{}, map[string]*wirepb.JobActivity{}
 	for _, r := range s.reports {
 		if !r.at.After(after) {
 			continue
@@ -164,6 +174,18 @@ func (s *session) activity(after time.Time) *wirepb.Activity {
 			total.Ops += u.Ops
 			total.ReadBytes += u.ReadBytes
 			total.WrittenBytes += u.WrittenBytes
+		}
+		for _, j := range r.Jobs {
+			total := jobs[string(j.Name)]
+			if total == nil {
+				total = &wirepb.JobActivity{Name: j.Name}
+				jobs[string(j.Name)], sum.Jobs = total, append(sum.Jobs, total)
+			}
+			total.Uid = top.JobUser(total.Uid, j.Uid)
+			total.Ops += j.Ops
+			total.ReadBytes += j.ReadBytes
+			total.WrittenBytes += j.WrittenBytes
+			total.WaitNs += j.WaitNs
 		}
 	}
 	if sum.SpanMs == 0 {

@@ -86,7 +86,8 @@ func usesTenants(op *cfs.Op) bool {
 // usesContainment reports whether an operation has a field of cfs.LevelContainment.
 func usesContainment(op *cfs.Op) bool {
 	return op.Claimant != cfs.AnyUser || op.Job.Reserve != cfs.Reserve{} || op.Lock.Flock || op.Ino == cfs.CreatedIno ||
-		op.Token.Service != "" || op.Enrolled.Service != ""
+		op.Token.Service != "" || op.Enrolled.Service != "" || op.Kind == cfs.OpUnlink && op.Flags != 0 ||
+		op.Kind == cfs.OpSetSchedule && op.Attr.Size != 0
 }
 
 // StillForming is the error for a request that depends on the level before a new cluster has chosen

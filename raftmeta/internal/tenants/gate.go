@@ -156,10 +156,16 @@ func (g *Gate) Command(c *cfs.Command) (refusal *cfs.Reply, changed bool, err er
 
 // Heartbeat confines the open files that a session reports.
 func (g *Gate) Heartbeat(m *wirepb.Heartbeat) error {
-	if len(m.Opens)+len(m.MappedFiles) == 0 {
+	snapshots := g.confineUse(m.Use)
+	if len(m.Opens)+len(m.MappedFiles)+len(snapshots) == 0 {
 		return nil
 	}
 	return inScope(g.log, &g.grant, func(s *fsm.Scope) {
+		for _, i := range snapshots {
+			if s.Mode(i) != cfs.GrantNone {
+				m.Use.Roots = append(m.Use.Roots, uint64(i))
+			}
+		}
 		m.MappedFiles = slices.DeleteFunc(m.MappedFiles, func(f *wirepb.MappedFile) bool { return s.Mode(cfs.Ino(f.Ino)) <= cfs.GrantReadOnly })
 		var written, read []uint64
 		for n, i := range m.Opens {
@@ -172,6 +178,31 @@ func (g *Gate) Heartbeat(m *wirepb.Heartbeat) error {
 		}
 		m.Opens, m.Written = append(written, read...), uint32(len(written))
 	})
+}
+
+// confineUse replaces the live directories in a report with the grant's volumes, so that a client
+// can hold up no other team's purge. It removes the directories in snapshots, and returns them.
+func (g *Gate) confineUse(r *wirepb.UseReport) (snapshots []cfs.Ino) {
+	roots := r.GetRoots()
+	if len(roots) == 0 {
+		return nil
+	}
+	for _, root := range roots {
+		if cfs.Ino(root).IsSnapshot() {
+			snapshots = append(snapshots, cfs.Ino(root))
+		}
+	}
+	if r.Roots = nil; len(snapshots) == len(roots) {
+		return snapshots
+	}
+	for _, v := range g.grant.Volumes {
+		if v.Mode > cfs.GrantReadOnly {
+			r.Roots = append(r.Roots, uint64(v.Root))
+		} else { // The state machine ignores the client's access times there.
+			r.ReadOnly = append(r.ReadOnly, uint64(v.Root))
+		}
+	}
+	return snapshots
 }
 
 // WaitLock confines a wait for a lock.

@@ -2,7 +2,8 @@
 //
 // A volume is a directory tree with its own usage counters and quota. Making an existing tree a
 // volume, or removing one, is a conversion, which the state machine does in steps. A schedule takes
-// one snapshot of a directory in each interval, and keeps the newest ones.
+// one snapshot of a directory in each interval, and keeps the newest ones. It spares an older
+// one for a limited time while that is mounted.
 //
 // The leader creates one Service for each term:
 //

@@ -16,6 +16,8 @@ const (
 	// scheduleRecheck is the longest pause between runs of the schedules. It bounds how long a failed
 	// snapshot waits for its retry, and how long the schedule of a removed directory stays.
 	scheduleRecheck = 30 * time.Second
+	// postponedRecheck replaces that while a new leader waits for its clients' heartbeats.
+	postponedRecheck = 2 * time.Second
 	// backgroundSyncTime bounds a wait for the sessions, which cannot commit to full devices.
 	backgroundSyncTime = time.Minute
 	// snapshotTimeFormat ends the names of scheduled snapshots. SMB clients cannot use colons.
@@ -97,31 +99,35 @@ func (s *Service) runSchedules(ctx context.Context, now time.Time) (next time.Ti
 		return next, nil, err
 	}
 	syncOnce := sync.OnceValue(func() error { return s.syncInBackground(ctx) })
-	listing := &snapshotListing{s: s}
+	listing, r := &snapshotListing{s: s}, &rotation{now: now}
 	for _, sched := range schedules {
 		if end := now.Truncate(sched.Every).Add(sched.Every); end.Before(next) {
 			next = end
 		}
-		if err := s.runSchedule(ctx, sched, now, listing, syncOnce); err != nil {
+		if err := s.runSchedule(ctx, sched, r, listing, syncOnce); err != nil {
 			failures = append(failures, scheduleFailure{sched, err})
 		}
 		if ctx.Err() != nil {
 			break
 		}
 	}
+	s.overdue.Store(&r.overdue)
+	if r.postponed && now.Add(postponedRecheck).Before(next) {
+		next = now.Add(postponedRecheck)
+	}
 	return next, failures, nil
 }
 
 // runSchedule takes a snapshot if one is due. It deletes the expired ones even if that fails.
-func (s *Service) runSchedule(ctx context.Context, sched cfs.Schedule, now time.Time, listing *snapshotListing, syncSessions func() error) error {
+func (s *Service) runSchedule(ctx context.Context, sched cfs.Schedule, r *rotation, listing *snapshotListing, syncSessions func() error) error {
 	if sched.Path == "" {
 		_, err := s.proposeVolumeOp(ctx, cfs.Op{Kind: cfs.OpSetSchedule, Ino: sched.Dir, Name: sched.Name})
 		return err
 	}
-	if listing.upToDate(sched, now) {
+	if listing.upToDate(sched, r.now) {
 		return s.checkPath(sched)
 	}
-	return cmp.Or(s.takeScheduled(ctx, sched, now, syncSessions), s.deleteExpired(ctx, sched), s.checkPath(sched))
+	return cmp.Or(s.takeScheduled(ctx, sched, r.now, syncSessions), s.deleteExpired(ctx, sched, r), s.checkPath(sched))
 }
 
 // snapshotListing lets the schedules of a directory share one listing of its snapshots. It may be
@@ -140,7 +146,8 @@ func (l *snapshotListing) upToDate(sched cfs.Schedule, now time.Time) bool {
 		l.taken, _ = l.s.readSnapshots(sched.Dir)
 	}
 	taken := l.taken[sched.Name]
-	return len(taken) <= int(sched.Keep) && hasCurrent(sched, taken, now)
+	marked := slices.ContainsFunc(taken, func(t cfs.Snapshot) bool { return t.OverdueNS != 0 })
+	return len(taken) <= int(sched.Keep) && !marked && hasCurrent(sched, taken, now)
 }
 
 // hasCurrent reports whether one of a schedule's snapshots is from the current interval.
@@ -173,14 +180,6 @@ func (s *Service) takeScheduled(ctx context.Context, sched cfs.Schedule, now tim
 	}
 	name := sched.Name + "-" + now.UTC().Format(snapshotTimeFormat)
 	return s.proposeScheduled(ctx, sched, cfs.Op{Kind: cfs.OpCreateSnapshot, Ino: sched.Dir, Name: name, NewName: sched.Name})
-}
-
-func (s *Service) deleteExpired(ctx context.Context, sched cfs.Schedule) error {
-	taken, err := s.readScheduled(sched)
-	for ; err == nil && len(taken) > int(sched.Keep); taken = taken[1:] {
-		err = s.proposeScheduled(ctx, sched, cfs.Op{Kind: cfs.OpDeleteSnapshot, Ino: sched.Dir, Name: taken[0].Name})
-	}
-	return err
 }
 
 // proposeScheduled proposes op unless an administrator has changed or removed the schedule since it

@@ -25,6 +25,7 @@ type Config struct {
 	Now            func() time.Time // the wall clock, which may step back
 	PollInterval   time.Duration    // between checks for due schedules and finished conversions
 	SessionTimeout time.Duration    // bounds the cleanup of the service's own sessions
+	Mounts         func() Mounts
 	Metrics        *Metrics
 	Logger         *slog.Logger
 }
@@ -38,6 +39,7 @@ type Service struct {
 	// failures are those of the last run of the schedules. They need not be replicated, because a
 	// new leader runs the schedules at once.
 	failures atomic.Pointer[[]scheduleFailure]
+	overdue  atomic.Pointer[[]overdueSnapshot] // the same
 }
 
 // New returns a service. The caller starts Run.
@@ -85,8 +87,9 @@ func (s *Service) changeVolumes(ctx context.Context, req *cfs.Op) (reply *cfs.Re
 		}
 	case cfs.OpDeleteSnapshot:
 		op.Name = req.Name
+		defer s.schedulesChanged.Store(true) // It may have been overdue.
 	case cfs.OpSetSchedule:
-		op.Name, op.Index, op.Flags = req.Name, req.Index, req.Flags
+		op.Name, op.Index, op.Flags, op.Attr.Size = req.Name, req.Index, req.Flags, req.Attr.Size
 		defer s.schedulesChanged.Store(true)
 	default:
 		return nil, cfs.Errorf("volumes", cfs.BadRequest, "operation %v does not change a volume or snapshot", op.Kind)
@@ -157,27 +160,15 @@ func ExplainRejection(op cfs.OpKind, k cfs.Kind) error {
 
 // ensureDir returns the inode of a name, which it first creates as a directory if it is missing.
 // Only a session can create one, so the leader opens a session for that one command.
-func (s *Service) ensureDir(ctx context.Context, parent cfs.Ino, name string) (_ cfs.Ino, err error) {
+func (s *Service) ensureDir(ctx context.Context, parent cfs.Ino, name string) (cfs.Ino, error) {
 	const what = "create the directory"
-	opened, err := s.log.Propose(ctx, cfs.Op{Kind: cfs.OpOpenSession, Name: "cfs admin volume create"})
-	if err != nil {
-		return 0, err
-	}
-	if opened.Kind != cfs.KindOK {
-		return 0, cfs.E(what, opened.Kind, nil)
-	}
-	session := opened.Results[0].Session
-	defer func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.cfg.SessionTimeout)
-		defer cancel()
-		if endErr := control.CommitAs(ctx, s.log, "end session", cfs.Op{Kind: cfs.OpExpireSession, Sess: session}); err == nil {
-			err = endErr
-		}
-	}()
-	mkdir := &cfs.Command{Session: session, Seq: 1, Ops: []cfs.Op{
-		{Kind: cfs.OpCreate, Dir: parent, Name: name, Exclusive: true, Attr: cfs.Attr{Mode: volumeDirMode}},
-	}}
-	reply, err := s.log.Execute(ctx, mkdir)
+	var reply *cfs.Reply
+	err := control.InSession(ctx, s.log, "cfs admin volume create", s.cfg.SessionTimeout, func(session cfs.SessionID) (err error) {
+		reply, err = s.log.Execute(ctx, &cfs.Command{Session: session, Seq: 1, Ops: []cfs.Op{
+			{Kind: cfs.OpCreate, Dir: parent, Name: name, Exclusive: true, Attr: cfs.Attr{Mode: volumeDirMode}},
+		}})
+		return err
+	})
 	switch {
 	case err != nil:
 		return 0, err

@@ -18,7 +18,8 @@ import (
 func newTestService(t *testing.T) (*Service, *controltest.Log) {
 	log := controltest.New(t)
 	return New(log, Config{
-		Now: time.Now, PollInterval: time.Second, SessionTimeout: time.Second,
+		Mounts: func() Mounts { return Mounts{} },
+		Now:    time.Now, PollInterval: time.Second, SessionTimeout: time.Second,
 		Metrics: NewMetrics(nil), Logger: slog.New(slog.DiscardHandler),
 	}), log
 }

@@ -44,12 +44,19 @@ func EncodeChange(r *ChangeRow) []byte {
 		e.u64(x.End())
 		e.bytes(EncodeExtent(x))
 	}
-	if r.Attr.Volume != 0 || r.Origin != 0 {
+	if r.Attr.Volume != 0 || r.Origin != 0 || r.hasPaths() {
 		e.u32(uint32(r.Attr.Volume))
 		e.u8(r.Origin)
 	}
+	if r.hasPaths() {
+		e.bytes([]byte(r.Client))
+		e.bytes([]byte(r.DirPath))
+		e.bytes([]byte(r.NewDirPath))
+	}
 	return e.b
 }
+
+func (r *ChangeRow) hasPaths() bool { return r.Client != "" || r.DirPath != "" || r.NewDirPath != "" }
 
 // DecodeChange decodes a journal record.
 func DecodeChange(k, v []byte) (*ChangeRow, bool) {
@@ -75,7 +82,11 @@ func DecodeChange(k, v []byte) (*ChangeRow, bool) {
 	}
 	if len(d.b) > 0 {
 		r.Attr.Volume, r.Origin = cfs.VolumeID(d.u32()), d.u8()
-		d.bad = d.bad || r.Attr.Volume == 0 && r.Origin == 0
+		d.bad = d.bad || r.Attr.Volume == 0 && r.Origin == 0 && len(d.b) == 0
+	}
+	if len(d.b) > 0 {
+		r.Client, r.DirPath, r.NewDirPath = string(d.bytes()), string(d.bytes()), string(d.bytes())
+		d.bad = d.bad || !r.hasPaths()
 	}
 	return r, d.ok() && r.Ino != 0 && r.Kind.Valid()
 }

@@ -27,6 +27,7 @@ type Snapshot struct {
 	Held      uint64 // bytes of the extents in its images
 	Name      string
 	Schedule  string
+	OverdueNS int64 // stored only if it is not 0
 }
 
 // Renumber turns the attributes of a live inode into those of its copy. The generation is above
@@ -72,6 +73,9 @@ func EncodeSnapshot(s *Snapshot) []byte {
 	e.u64(s.Held)
 	e.bytes([]byte(s.Name))
 	e.bytes([]byte(s.Schedule))
+	if s.OverdueNS != 0 {
+		e.u64(uint64(s.OverdueNS))
+	}
 	return e.b
 }
 
@@ -81,6 +85,10 @@ func DecodeSnapshot(b []byte) (*Snapshot, bool) {
 	s := &Snapshot{
 		ID: d.u64(), Dir: cfs.Ino(d.u64()), Slot: d.u16(), Volume: cfs.VolumeID(d.u32()), CreatedNS: int64(d.u64()), Held: d.u64(),
 		Name: string(d.bytes()), Schedule: string(d.bytes()),
+	}
+	if len(d.b) > 0 {
+		s.OverdueNS = int64(d.u64())
+		d.bad = d.bad || s.OverdueNS == 0
 	}
 	return s, d.ok() && s.Slot != 0 && s.Slot <= cfs.MaxSnapshotSlot
 }
@@ -110,6 +118,9 @@ func (e *Encoder) Schedule(s *cfs.Schedule, withPath bool) []byte {
 	if e.u32(s.Keep); withPath {
 		e.bytes([]byte(s.Path))
 	}
+	if s.MountedLimit != 0 {
+		e.u64(uint64(s.MountedLimit))
+	}
 	return e.b
 }
 
@@ -119,6 +130,10 @@ func DecodeSchedule(b []byte) (cfs.Schedule, bool) {
 	s := cfs.Schedule{Every: time.Duration(d.u64()), Keep: d.u32()}
 	if len(d.b) > 0 {
 		s.Path = string(d.bytes())
+	}
+	if len(d.b) > 0 {
+		s.MountedLimit = time.Duration(d.u64())
+		d.bad = d.bad || s.MountedLimit <= 0
 	}
 	return s, d.ok() && s.Every > 0 && s.Keep > 0
 }

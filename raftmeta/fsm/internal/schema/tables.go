@@ -10,6 +10,7 @@ import (
 // The first byte of each table's keys. The comments give the fields that follow.
 const (
 	PrefixCounter      = 'A' // name
+	PrefixUseGap       = 'B' // reason, directory: when reads below it last went unrecorded
 	PrefixChange       = 'C' // index, n: a journal record
 	PrefixDirent       = 'D' // directory, name
 	PrefixExtent       = 'E' // inode, map, end offset
@@ -119,6 +120,7 @@ var tables = [256]table{
 	PrefixImageIndex:   {cfs.LevelVolumes, false, empty},
 	PrefixBroken:       {cfs.LevelContainment, false, keyed(DecodeBroken)},
 	PrefixCutQueue:     {cfs.LevelContainment, false, empty},
+	PrefixUseGap:       {cfs.LevelContainment, false, keyed(DecodeUseGap)},
 	PrefixService:      {cfs.LevelContainment, false, validService},
 }
 
