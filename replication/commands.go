@@ -265,7 +265,7 @@ func (c *command) demote(_ context.Context, next *settings) error {
 	if next.Pairing == 0 {
 		return errUnpaired()
 	}
-	next.ReadOnly = true
+	next.ReadOnly, next.TookOver = true, false
 	return nil
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/replication/internal/link"
 )
 
@@ -95,7 +96,11 @@ func (l *leader) confirmedReport(ctx context.Context) (*report, error) {
 	if err := l.site.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	return l.ownReport(l.stored.Load())
+	r, err := l.ownReport(l.stored.Load())
+	if err == nil {
+		err = l.view(func(local fsm.Replica) { r.schedules = local.ScheduledDirs() })
+	}
+	return r, err
 }
 
 // exchange sends this site's report and returns the peer's, which is the later one.
@@ -169,7 +174,9 @@ func (l *leader) pollPeer() {
 		if await(l.ctx, time.After(pollEvery)) != nil {
 			return
 		}
-		l.refreshPeer(l.ctx)
+		if peer := l.refreshPeer(l.ctx); peer != nil {
+			l.storePeerSchedules(peer)
+		}
 		l.sent.sample(time.Now())
 		l.received.sample(time.Now())
 		if s, err := l.status(); err == nil && (s.Alarm == "") != (logged == "") {

@@ -2,6 +2,7 @@ package replication
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -33,8 +34,26 @@ func (c *command) promote(ctx context.Context, next *settings) error {
 	default:
 		next.Promoted = true
 	}
+	next.TookOver = next.TookOver || len(next.PeerSchedules) > 0 && (c.own.readOnly || cutOff)
 	next.ReadOnly, next.Transition.Clear = false, c.own.condition&^repl.Incomplete
 	return nil
+}
+
+// storePeerSchedules keeps the peer's snapshot schedules, so that a promotion can warn of missing
+// ones after the peer has been lost.
+func (l *leader) storePeerSchedules(peer *report) {
+	if s := l.stored.Load(); s.TookOver || slices.Equal(s.PeerSchedules, peer.schedules) {
+		return
+	}
+	err := l.update(func(next *settings) error {
+		if !next.TookOver && next.Pairing == peer.pairing { // A command may have come in between.
+			next.PeerSchedules = peer.schedules
+		}
+		return nil
+	})
+	if err != nil {
+		l.cfg.Logger.Debug("cannot store the other site's snapshot schedules; will retry", "err", err)
+	}
 }
 
 // awaitBacklog returns an error unless the site soon has what its peer had before the command.

@@ -25,6 +25,9 @@ type report struct {
 	failure   string // why the site's streams last failed
 	stuck     bool   // they have been failing for alarmAfter
 	standing
+	// schedules has the first directories with a snapshot schedule. Only an exchange of reports
+	// between sites at cfs.LevelContainment has them.
+	schedules []cfs.Ino
 }
 
 // standing is the part of a report that needs cfs.LevelSharing at its receiver.
@@ -38,6 +41,9 @@ type standing struct {
 func (r report) encodeFor(peer *report) []byte {
 	if peer == nil || peer.level < cfs.LevelSharing {
 		r.standing = standing{}
+	}
+	if peer == nil || peer.level < cfs.LevelContainment {
+		r.schedules = nil
 	}
 	return repl.Encode(&r)
 }
@@ -53,10 +59,11 @@ func (r *report) Code(c *repl.Codec) {
 	c.Flags(&r.paused, &r.readOnly, &r.stuck)
 	c.Int(&r.clockLead)
 	c.String(&r.failure)
-	c.Extension(func() bool { return r.standing != standing{} }, func() {
+	c.Extension(func() bool { return r.standing != standing{} || len(r.schedules) > 0 }, func() {
 		repl.Uint(c, &r.condition)
 		c.Flags(&r.promoted, &r.held)
 		c.String(&r.fallback)
+		c.Extension(func() bool { return len(r.schedules) > 0 }, func() { c.Inos(&r.schedules) })
 	})
 }
 
@@ -67,7 +74,7 @@ func decodeReport(b []byte) (*report, error) {
 	if err := repl.Decode(b, r); err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
-	if r.site > 1 || r.nowNS < 0 || max(len(r.idHash), len(r.failure), len(r.fallback)) > maxReportText {
+	if r.site > 1 || r.nowNS < 0 || max(len(r.idHash), len(r.failure), len(r.fallback)) > maxReportText || len(r.schedules) > repl.MaxPeerSchedules {
 		return nil, cfs.Errorf(op, cfs.BadRequest, "a field is out of range")
 	}
 	r.idHash, r.failure, r.fallback = printable.Escape(r.idHash), printable.Escape(r.failure), printable.Escape(r.fallback)

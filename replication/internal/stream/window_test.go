@@ -12,7 +12,8 @@ type modelLink struct {
 	inFlight    [][2]time.Time // start and end
 }
 
-// run keeps the window full for a while, and returns the rate of the second half in bytes per second.
+// run keeps the window full for a while, and returns the rate of the second half in bytes per
+// second.
 func (l *modelLink) run(d time.Duration, bandwidth float64, roundTrip time.Duration) float64 {
 	const fetchBytes = 4 << 20
 	counted, half := 0.0, l.now.Add(d/2)
@@ -25,7 +26,8 @@ func (l *modelLink) run(d time.Duration, bandwidth float64, roundTrip time.Durat
 			l.inFlight = append(l.inFlight, [2]time.Time{l.now, l.idleAt.Add(roundTrip)})
 		}
 		l.now = l.inFlight[0][1]
-		if l.observe(fetchBytes, l.inFlight[0][0], l.now, false); l.now.After(half) {
+		l.observe(fetchBytes, l.inFlight[0][0], l.now, false)
+		if l.now.After(half) {
 			counted += fetchBytes
 		}
 	}
@@ -48,7 +50,8 @@ func TestWindowFollowsBandwidthAndDelay(t *testing.T) {
 		if got := l.run(10*time.Minute, c.bandwidth, c.roundTrip); got < 0.95*c.bandwidth || l.size() > c.most {
 			t.Errorf("%s: %.0f MB/s with a window of %d MiB", c.name, got/1e6, l.size()>>20)
 		}
-		if l.run(10*time.Minute, 10e6, c.roundTrip); l.size() != minWindow {
+		l.run(10*time.Minute, 10e6, c.roundTrip)
+		if l.size() != minWindow {
 			t.Errorf("%s: the window stays at %d MiB after the link has slowed down", c.name, l.size()>>20)
 		}
 	}
