@@ -15,6 +15,7 @@ const minActivitySpan = session.HeartbeatEvery * 3 / 4
 // activity reports the counts of the front ends to the leader, for "cfs admin top --by".
 type activity struct {
 	users top.Users
+	jobs  top.Jobs
 
 	mu    sync.Mutex
 	since time.Time // the start of the next report; zero if no front end counts
@@ -32,6 +33,9 @@ func (s *Stats) Users() *top.Users {
 	return &a.users
 }
 
+// Jobs returns the counters in which a mount records what each job does.
+func (s *Stats) Jobs() *top.Jobs { return &s.activity.jobs }
+
 // report returns the activity since the last report, or nil if none is due.
 func (a *activity) report() *wirepb.Activity {
 	a.mu.Lock()
@@ -45,5 +49,10 @@ func (a *activity) report() *wirepb.Activity {
 	a.users.Drain(func(uid uint32, ops, read, written uint64) {
 		r.Users = append(r.Users, &wirepb.UserActivity{Uid: uid, Ops: ops, ReadBytes: read, WrittenBytes: written})
 	})
+	for _, j := range a.jobs.Drain() {
+		r.Jobs = append(r.Jobs, &wirepb.JobActivity{
+			Name: []byte(j.Name), Uid: j.UID, Ops: j.Ops, ReadBytes: j.ReadBytes, WrittenBytes: j.WrittenBytes, WaitNs: j.WaitNS,
+		})
+	}
 	return r
 }

@@ -27,7 +27,7 @@ func TestAccesses(t *testing.T) {
 		t.Fatalf("operations %+v", ops)
 	}
 	s.note(7, 20) // while they are on their way
-	s.told(ops)
+	s.committed(ops)
 	if got := s.over(read); got.AtimeNS != 20 {
 		t.Errorf("a later reading is lost: %+v", got)
 	}

@@ -28,6 +28,7 @@ type File struct {
 	named bool
 
 	accessNoted atomic.Bool // something was read
+	mayRead     atomic.Bool // it counts in inode.readers
 
 	history    writeHistory
 	exemptFrom atomic.Pointer[uint64] // see ExemptFromQuota
@@ -281,6 +282,7 @@ func (f *File) appends() bool { return f.flags&unix.O_APPEND != 0 }
 
 // end gives back what the handle has of its inode.
 func (f *File) end() {
+	f.endReads()
 	n := f.n
 	n.mu.Lock()
 	n.pruneUsersLocked()

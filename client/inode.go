@@ -17,9 +17,10 @@ import (
 
 // inode is what all handles of an inode share.
 type inode struct {
-	c    *Client
-	ino  cfs.Ino
-	refs atomic.Int32 // changed under the table's lock
+	c       *Client
+	ino     cfs.Ino
+	refs    atomic.Int32 // changed under the table's lock
+	readers atomic.Int32 // handles whose reads count for the access time
 	// retained is set if only an unreported error keeps it in the table, which guards this.
 	retained bool
 	orphan   atomic.Bool

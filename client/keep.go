@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/wire"
@@ -46,6 +47,7 @@ func (c *Client) registerKeep(ctx context.Context, i cfs.Ino) error {
 	if a.Attr.Nlink == 0 && !c.keeps.holds(i) {
 		return cfs.E("keep", cfs.Stale, nil)
 	}
+	c.noteRead(&a.Attr, time.Now(), true) // The gateway's client may read from its own cache.
 	return nil
 }
 

@@ -64,7 +64,7 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 		})
 		return
 	case wire.RecallSync:
-		c.wg.Go(func() { c.syncFor(epoch, r.MapVersion, ack) })
+		c.wg.Go(func() { c.serveSync(epoch, r, ack) })
 		return
 	default:
 		c.log.Warn("ignoring a lease recall of an unknown kind", "kind", r.Kind)
@@ -77,6 +77,15 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 		c.frontEnd.invalidate(above)
 		c.leases.Acknowledge(epoch, ack)
 	})
+}
+
+// serveSync commits the buffered changes, or for a purge only the access times.
+func (c *Client) serveSync(epoch uint64, r *wirepb.Recall, ack *wirepb.Ack) {
+	if r.Idle {
+		c.reportReads(epoch, ack)
+	} else {
+		c.syncFor(epoch, r.MapVersion, ack)
+	}
 }
 
 // recallAttr ends the read lease of an inode, and reports whether it stays for the content.

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/client/internal/session"
@@ -94,6 +96,9 @@ func (c *Client) Reopen(_ context.Context, h HandleState) (*File, error) {
 	}
 	f := c.handle(n, h.Flags)
 	f.opened, f.before, f.reported, f.synced = fromUnixNS(h.OpenedNS), h.Before, h.Reported, h.Synced
+	if h.Flags&unix.O_ACCMODE != unix.O_WRONLY { // The predecessor may have let the kernel cache it.
+		f.MayRead()
+	}
 	return f, nil
 }
 

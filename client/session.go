@@ -21,7 +21,10 @@ func (c *Client) sessionHooks() session.Hooks {
 			c.cache.RevokeGrants()
 			c.fences.endAbsence()
 		},
-		Reported:   func(req *wirepb.Heartbeat) { c.salvage.report.delivered(req.Loss) },
+		Reported: func(req *wirepb.Heartbeat) {
+			c.salvage.report.delivered(req.Loss)
+			c.use.accepted(req)
+		},
 		Syncing:    func() { c.syncing.set(syncGrace) },
 		EpochEnded: c.endEpoch,
 		Expiring: func(old *session.Session) {
@@ -53,6 +56,7 @@ func (c *Client) report(req *wirepb.Heartbeat, withOpens bool) {
 		}
 	}
 	req.LazyDirTimes, req.Activity, req.Overtaking = c.cfg.LazyDirTimes, c.stats.activity.report(), c.overtaking.isSet()
+	req.Use = c.use.report()
 	c.recording.heartbeat(&c.core, req)
 	req.Loss, req.MappedFiles = c.salvage.report.next(withOpens), c.mappedWrites.report(time.Now())
 	if req.Unreachable = c.stripes.Unreachable(); withOpens {

@@ -59,9 +59,11 @@ func (c *Client) quiesce(ctx context.Context) error {
 			return ctxsync.Error(ctx, "wait for background commands")
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, lastAccessesWithin)
-	defer cancel()
-	c.tellAccesses(ctx)
+	if !c.commitLastAccesses(ctx) { // The successor will not know of them.
+		ctx, cancel := context.WithTimeout(ctx, lastAccessesWithin)
+		defer cancel()
+		c.deliverUseReport(ctx)
+	}
 	return nil
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 	"github.com/claudefs/claudefs/fuse/internal/passthrough"
 	"github.com/claudefs/claudefs/internal/loss"
+	"github.com/claudefs/claudefs/internal/top"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -29,6 +30,7 @@ type openFile struct {
 	file   file
 	opened time.Time
 	opener loss.Writer
+	job    *top.Job // of the opener; nil after a takeover
 	locks  lockOwners
 	names  syncedNames
 	slot   handover.Slot // in the handle log
@@ -194,9 +196,21 @@ func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) e
 	}
 	h.opening.Store(r.tracked)
 	if h.flags&syscall.O_ACCMODE != syscall.O_WRONLY && !h.fresh { // It may be sent or mapped.
+		h.mayRead(out.OpenFlags&gofuse.FOPEN_KEEP_CACHE != 0)
 		fs.sizer.sync(r, ino)
 	}
 	return nil
+}
+
+// mayRead records that the kernel can serve a handle's reads without a request, from pages that it
+// has kept or that another handle fills, or from the cache directory.
+func (h *openFile) mayRead(keptPages bool) {
+	if f, ok := h.file.(interface{ MayRead() }); ok {
+		f.MayRead()
+	}
+	if keptPages || h.mode.Backed() {
+		h.job.OpenedCached()
+	}
 }
 
 // keepPages reports whether the kernel may keep its pages at the open of a handle that uses them.
@@ -321,7 +335,8 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 	mapped := in.WriteFlags&gofuse.WRITE_CACHE != 0
 	r.origin = client.Origin{Opened: h.opened, Deferred: mapped, Mapped: mapped}
 	if r.origin.Deferred {
-		r.interrupt = nil // The kernel does not send the pages again.
+		r.interrupt = nil            // The kernel does not send the pages again.
+		r.job = cmp.Or(h.job, r.job) // The caller is a thread of the kernel.
 	} else if err := h.clearPrivs(r, fs, in); err != nil { // As on a local disk, a store clears none.
 		return 0, r.end(err)
 	}
@@ -345,6 +360,7 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 	fs.distrust(h, err)
 	fs.metrics.bytes.written.Add(float64(n))
 	fs.users.Wrote(in.Uid, n)
+	r.job.Wrote(n)
 	if n > 0 && n < len(data) && (in.Flags|h.flags)&syscall.O_DSYNC == 0 {
 		err = nil // a short write, which is not synced; what stopped it meets the next one
 	}

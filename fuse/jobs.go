@@ -2,21 +2,24 @@ package fuse
 
 import (
 	"bytes"
-	"hash/crc32"
+	"strconv"
 	"sync"
 	"time"
 
 	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/fusehost"
 	"github.com/claudefs/claudefs/internal/loss"
+	"github.com/claudefs/claudefs/internal/top"
 )
 
 const (
 	// maxAncestors bounds the search for a job.
 	maxAncestors = 256
-	// maxCachedThreads and threadCacheTTL bound a threadCache. A thread ID is not reused so soon.
+	// maxCachedThreads and threadCacheTTL bound the caches of threads. A thread ID is not reused so
+	// soon.
 	maxCachedThreads = 4096
 	threadCacheTTL   = time.Second
 )
@@ -40,7 +43,7 @@ func (c *requestCaller) User() cfs.User {
 func (c *requestCaller) Writer() loss.Writer {
 	w := loss.Writer{User: c.User()}
 	if w.User != cfs.AnyUser && c.pid != 0 {
-		w.Group = c.fs.jobs.groups.get(threadKey{tid: c.pid}, func() uint32 { return c.fs.jobs.source.ControlGroup(c.pid) })
+		w.Group = c.fs.jobs.callerOf(c.pid, c.start).group
 	}
 	return w
 }
@@ -52,8 +55,10 @@ func (c *requestCaller) Job(ticks uint64) loss.Job {
 
 // jobCache has the control groups and the jobs of the threads that have just made requests.
 type jobCache struct {
-	source        fusehost.Jobs
-	groups, roots threadCache
+	source   fusehost.Jobs
+	counters *top.Jobs // nil without a client
+	callers  callerCache
+	roots    threadCache
 }
 
 // threadCache remembers a fact about threads for a moment. The zero value is empty.
@@ -85,14 +90,21 @@ func (c *threadCache) get(key threadKey, find func() uint32) uint32 {
 	return fact
 }
 
-// ControlGroup implements fusehost.Jobs. A successor compares the values, so the hash must not
-// change.
-func (procThreads) ControlGroup(tid uint32) uint32 {
-	groups, err := statusOf(tid, "cgroup")
+// ControlGroups implements fusehost.Jobs. Each new thread costs a call, so it avoids package os,
+// which makes three times the system calls.
+func (procThreads) ControlGroups(tid uint32) (groups []byte) {
+	fd, err := unix.Open("/proc/"+strconv.FormatUint(uint64(tid), 10)+"/cgroup", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return 0
+		return nil
 	}
-	return max(crc32.ChecksumIEEE(groups), 1)
+	defer unix.Close(fd)
+	var buf [2048]byte
+	for n := len(buf); n == len(buf); groups = append(groups, buf[:n]...) {
+		if n, err = unix.Read(fd, buf[:]); err != nil {
+			return nil
+		}
+	}
+	return groups
 }
 
 // Job implements fusehost.Jobs.
@@ -124,7 +136,7 @@ func (p procThreads) actAlike(a, b uint32) bool {
 		status, _ := statusOf(tid, "status")
 		return statusField(status, "Uid")
 	}
-	return bytes.Equal(user(a), user(b)) && p.ControlGroup(a) == p.ControlGroup(b)
+	return bytes.Equal(user(a), user(b)) && bytes.Equal(p.ControlGroups(a), p.ControlGroups(b))
 }
 
 func processStat(pid int) (procfs.ProcStat, error) {
@@ -137,7 +149,7 @@ func processStat(pid int) (procfs.ProcStat, error) {
 
 // noteOpener records who has opened a new handle. Only a writer's control group matters.
 func (h *openFile) noteOpener(r *request) {
-	h.opener = loss.Writer{User: r.caller().User()}
+	h.opener, h.job = loss.Writer{User: r.caller().User()}, r.job
 	if h.writes() {
 		h.opener = r.caller().Writer()
 	}

@@ -202,6 +202,8 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 	s.fs.timeoutNS.Store(int64(cfg.Timeout))
 	if cfg.Client != nil {
 		s.fs.traces, s.fs.users = cfg.Client.Traces(), cfg.Client.Stats().Users()
+		s.fs.jobs.counters = cfg.Client.Stats().Jobs()
+		cfg.Client.DeclareRoot(cmp.Or(cfg.Root, cfs.RootIno))
 		s.fs.snapshotLease = cfg.Client.LeaseSnapshot(cfg.Root)
 		s.fs.learned = func() { cfg.Client.Observe(observerAt(s.fs.caches, cfg.Root)) }
 	}

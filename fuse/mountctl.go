@@ -18,8 +18,8 @@ import (
 // ioctlDir is FUSE_IOCTL_DIR of linux/fuse.h: the handle is a directory's.
 const ioctlDir = 1 << 4
 
-// Ioctl serves the requests of "cfs cache", "cfs doctor", "cfs quota" and the Samba module. The
-// kernel checked the caller's read permission when it opened the handle.
+// Ioctl serves the requests of "cfs cache", "cfs doctor", "cfs quota", "cfs stats" and the Samba
+// module. The kernel checked the caller's read permission when it opened the handle.
 func (fs *fileSystem) Ioctl(cancel <-chan struct{}, in *gofuse.IoctlIn, arg []byte, _ *gofuse.IoctlOut, out []byte) gofuse.Status {
 	if cmd := cachectl.Command(in.Cmd); cmd.Valid() && len(out) >= cachectl.ReplyBytes {
 		r := fs.begin(opIoctl, cancel, &in.InHeader)
@@ -29,8 +29,12 @@ func (fs *fileSystem) Ioctl(cancel <-chan struct{}, in *gofuse.IoctlIn, arg []by
 	}
 	if cmd := mountctl.Command(in.Cmd); cmd.Valid() && len(out) >= cmd.Size() && in.Flags&ioctlDir != 0 {
 		r := fs.begin(opIoctl, cancel, &in.InHeader)
-		if cmd == mountctl.QuotaCommand {
+		switch cmd {
+		case mountctl.QuotaCommand:
 			return r.end(reportQuota(r, in.Owner, arg, out))
+		case mountctl.StatsCommand:
+			r.job = nil // Watching a job must not show up as its load.
+			return r.end(reportStats(r, in.Owner, arg, out))
 		}
 		return r.end(fs.controlMount(r, cmd, arg, out[:cmd.Size()]))
 	}

@@ -30,6 +30,7 @@ func (r *request) endRead(uid uint32, n int, err error) gofuse.Status {
 	if err == nil {
 		r.fs.metrics.bytes.read.Add(float64(n))
 		r.fs.users.Read(uid, n)
+		r.job.Read(n)
 	}
 	return r.end(err)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/ratelimit"
+	"github.com/claudefs/claudefs/internal/top"
 )
 
 const (
@@ -55,6 +56,7 @@ type request struct {
 	node  cfs.Ino
 	start time.Time
 	trace optrace.Op
+	job   *top.Job // nil if the request is not counted
 	// thread tells callers apart, even if /proc does not show them.
 	thread uint32
 	// standIn is the tag of the node ID, if the kernel has named node by a stand-in.
@@ -104,6 +106,7 @@ func (fs *fileSystem) begin(o op, interrupt <-chan struct{}, h *gofuse.InHeader)
 	}
 	if o != opRelease && o != opReleaseDir { // The kernel sends these without a user.
 		fs.users.Op(h.Uid)
+		r.job = fs.jobs.callerOf(r.pid, r.start).job
 	}
 	r.trace.Begin(fs.traces, 0, r.start)
 	if made, ok := fs.requests.Load().MadeAt(h.Unique); ok {
@@ -145,6 +148,11 @@ func (r *request) end(err error) gofuse.Status {
 		r.tracked.Send(r.fs.caches.since(r.start) + took)
 	}
 	r.fs.metrics.record(r.op, took, errno)
+	if r.op == opSetLkw { // It has waited for the lock's holder, not for the file system.
+		r.job.Op(r.cred.UID, 0)
+	} else {
+		r.job.Op(r.cred.UID, took)
+	}
 	r.trace.End(took, cfs.KindOf(err).Name())
 	if errno == syscall.EIO {
 		r.fs.log.Warn("request failed", "op", opNames[r.op], "err", err)

@@ -34,6 +34,7 @@ func New(ctx context.Context, c *client.Client, e Export) (*FS, error) {
 	if err != nil {
 		return nil, cfs.E("export "+cmp.Or(e.Path, "/"), cfs.KindOf(err), err)
 	}
+	c.DeclareRoot(root.Ino)
 	e.UIDs, e.GIDs = slices.Clone(e.UIDs), slices.Clone(e.GIDs)
 	return &FS{c: c, export: e, root: root.Ino, users: c.Stats().Users(), files: newFileCache(c, cmp.Or(e.MaxOpenFiles, DefaultMaxOpenFiles))}, nil
 }

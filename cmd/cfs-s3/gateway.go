@@ -128,7 +128,7 @@ func (f *flags) start(ctx context.Context, h clientcmd.Host) (_ *client.Client, 
 		}
 	}
 	h.Client.Name = pki.ThisMachine() + ":" + protocol + "@" + cfg.Listen
-	h.Client.NoExclusiveLeases, h.Client.NoAtime = true, true
+	h.Client.NoExclusiveLeases = true
 	if cfg.Client, err = client.New(ctx, h.Client); err != nil {
 		return nil, nil, err
 	}

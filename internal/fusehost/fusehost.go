@@ -29,8 +29,8 @@ type Exits interface {
 
 // Jobs says which threads belong together. A Kernel may implement it.
 type Jobs interface {
-	// ControlGroup returns loss.Writer.Group for the thread.
-	ControlGroup(tid uint32) uint32
+	// ControlGroups returns the content of /proc/TID/cgroup, or nil.
+	ControlGroups(tid uint32) []byte
 	// Job returns the thread's job with regard to a loss at the given loss.Ticks.
 	Job(tid uint32, ticks uint64) loss.Job
 }

@@ -41,11 +41,12 @@ const (
 	SnapshotsCommand Command = 3<<30 | snapshotsBytes<<16 | 0xCF53
 	QuotaCommand     Command = 3<<30 | quotaBytes<<16 | 0xCF54
 	SyncCommand      Command = 0xCF55
+	StatsCommand     Command = 3<<30 | statsBytes<<16 | 0xCF56
 )
 
 // Valid reports whether c is one of the commands.
 func (c Command) Valid() bool {
-	return c == InfoCommand || c == LookupCommand || c == SnapshotsCommand || c == QuotaCommand || c == SyncCommand
+	return c == InfoCommand || c == LookupCommand || c == SnapshotsCommand || c == QuotaCommand || c == SyncCommand || c == StatsCommand
 }
 
 // Size returns the size of the command's argument. The encoders need a buffer of that size.

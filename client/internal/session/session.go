@@ -212,12 +212,12 @@ func (m *Manager) FinalEnded() <-chan struct{} { return m.finalEnded }
 
 // End closes the session, so that other clients need not wait for it to expire. It calls invalidate
 // once the leases have ended here. Heartbeats must have stopped.
-func (m *Manager) End(ctx context.Context, invalidate func()) {
+func (m *Manager) End(ctx context.Context, report *wirepb.UseReport, invalidate func()) {
 	m.Leases.begin(0, 0)
 	invalidate()
 	ctx, cancel := context.WithTimeout(ctx, endTimeout)
 	defer cancel()
-	last := &wirepb.Heartbeat{Session: uint64(m.Current().ID), Last: true}
+	last := &wirepb.Heartbeat{Session: uint64(m.Current().ID), Last: true, Use: report}
 	if _, err := m.Call(ctx, wire.OpHeartbeat, last, nil); err != nil {
 		m.log.Debug("failed to close the session; it will expire", "err", err)
 	}

@@ -14,8 +14,8 @@ const (
 	MaxEntryLife = MaxReplyDelay + EntryTTL + kernelTick
 	// kernelTick is the coarsest resolution of the kernel's timeouts.
 	kernelTick = 10 * time.Millisecond
-	// The entries of a directory are not cached for pauseAfterChange after another client's change, and
-	// for contendedFor if that client had to wait.
+	// The entries of a directory are not cached for pauseAfterChange after another client's change,
+	// and for contendedFor if that client had to wait.
 	pauseAfterChange = time.Second
 	contendedFor     = 10 * time.Second
 	// maxEntries bounds the entries of each shard. Further ones are not cached.
@@ -129,9 +129,9 @@ func (t *timed) appendEntries(list []NamedEntry, now time.Duration) []NamedEntry
 	return list
 }
 
-// Changing records that another client changes the directory. hadEntries is set if that needs cached
-// entries to expire. No more are then cached until the changes pause, because a recall can wait
-// MaxReplyDelay for an entry that the kernel is renewing.
+// Changing records that another client changes the directory. hadEntries is set if that needs
+// cached entries to expire. No more are then cached until the changes pause, because a recall can
+// wait MaxReplyDelay for an entry that the kernel is renewing.
 func (n *Record) Changing(hadEntries bool) {
 	if hadEntries || n.timed != nil && n.now < n.timed.contended {
 		t := n.timeouts()

@@ -2,8 +2,8 @@ package simkernel
 
 import "github.com/claudefs/claudefs/internal/loss"
 
-// ControlGroup implements fusehost.Jobs. All threads are in the same one.
-func (k *Kernel) ControlGroup(uint32) uint32 { return 1 }
+// ControlGroups implements fusehost.Jobs. All threads are in the same one.
+func (k *Kernel) ControlGroups(uint32) []byte { return []byte("0::/\n") }
 
 // Job implements fusehost.Jobs. The threads of each user are one job.
 func (k *Kernel) Job(tid uint32, _ uint64) loss.Job {

@@ -59,7 +59,7 @@ type Provisioner struct {
 // Open connects as an administrator and starts the collector. classes maps the name of each class
 // to its clean absolute path. cfg.Logger must be set.
 func Open(ctx context.Context, cfg client.Config, classes map[string]string) (_ *Provisioner, err error) {
-	cfg.Name, cfg.NoAtime = "cfs-csi controller", true
+	cfg.Name, cfg.NoAtime, cfg.Housekeeping = "cfs-csi controller", true, true
 	p := &Provisioner{cfg: cfg, classes: classes, garbage: make(chan struct{}, 1), builds: map[handle.Volume]*build{}}
 	if p.admin, err = admin.New(admin.Config{Servers: cfg.Servers, TLS: cfg.TLS, Name: cfg.Name, Network: cfg.Network}); err != nil {
 		return nil, err

@@ -1,0 +1,73 @@
+package fuse
+
+import (
+	"hash/crc32"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/mountctl"
+	"github.com/claudefs/claudefs/internal/top"
+)
+
+// threadGroup is what the daemon knows about a thread's control group.
+type threadGroup struct {
+	tid   uint32
+	at    time.Time
+	group uint32   // loss.Writer.Group
+	job   *top.Job // nil without a client
+}
+
+// callerCache has the threads that have just made requests, by the remainder of their IDs. Every
+// request asks, so a hit takes no lock.
+type callerCache [maxCachedThreads]atomic.Pointer[threadGroup]
+
+// callerOf returns the control group of a thread, which is 0 if /proc does not show it.
+func (c *jobCache) callerOf(tid uint32, now time.Time) *threadGroup {
+	slot := &c.callers[tid%maxCachedThreads]
+	known := slot.Load()
+	if known == nil || known.tid != tid || now.Sub(known.at) > threadCacheTTL {
+		known = c.lookUp(tid, now)
+		slot.Store(known)
+	}
+	return known
+}
+
+func (c *jobCache) lookUp(tid uint32, now time.Time) *threadGroup {
+	var groups []byte
+	if tid != 0 {
+		groups = c.source.ControlGroups(tid)
+	}
+	found := &threadGroup{tid: tid, at: now, job: c.counters.Get(top.JobName(string(groups)), now)}
+	if len(groups) > 0 { // A successor compares the values, so the hash must not change.
+		found.group = max(crc32.ChecksumIEEE(groups), 1)
+	}
+	return found
+}
+
+// reportStats serves mountctl.StatsCommand. Only root may ask about other users' jobs.
+func reportStats(r *request, asker gofuse.Owner, arg, out []byte) error {
+	q, err := mountctl.DecodeStats(arg)
+	if err != nil {
+		return err
+	}
+	// The cache may be from before the caller joined its job.
+	job := r.fs.jobs.lookUp(r.pid, r.start).job
+	switch {
+	case q.Job != "" && (job == nil || q.Job != job.Name):
+		job = r.fs.jobs.counters.Find(q.Job)
+		if asker.Uid != 0 && (job == nil || asker.Uid == unknownID || job.UID() != asker.Uid) {
+			return cfs.E("stats", cfs.Permission, nil)
+		}
+	case r.pid == 0:
+		return syscall.ESRCH
+	}
+	if job == nil {
+		return cfs.E("stats", cfs.NotFound, nil)
+	}
+	mountctl.Stats{Job: job.Name, Since: job.Since, JobCounts: job.Counts()}.Encode(out)
+	return nil
+}
