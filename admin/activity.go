@@ -15,11 +15,13 @@ import (
 // OtherUsers is the UID under which a client reports the users that it does not count separately.
 const OtherUsers = top.OtherUsers
 
-// Activity lists the connected clients and the active users. It omits the servers' own sessions.
+// Activity lists the connected clients, and the active users and jobs. It omits the servers' own
+// sessions.
 type Activity struct {
 	Seconds float64      `json:"seconds"` // over which the rates are averaged
 	Clients []ClientLoad `json:"clients"` // by session
 	Users   []UserLoad   `json:"users"`   // by UID, summed over the clients whose rates are known
+	Jobs    []JobLoad    `json:"jobs"`    // by name, likewise
 }
 
 // Rates measures the requests of applications to a mount or gateway, as that client reports them.
@@ -59,6 +61,7 @@ type UserLoad struct {
 func (c *Client) MeasureActivity(ctx context.Context, window time.Duration) (*Activity, error) {
 	window = min(max(window, time.Second), wire.MaxActivityWindow)
 	a, users := &Activity{Seconds: window.Seconds(), Clients: []ClientLoad{}, Users: []UserLoad{}}, map[uint32]UserLoad{}
+	jobs := jobLoads{}
 	req := &wirepb.Monitor{Action: wirepb.Monitor_CLIENTS, WindowMs: uint64(window.Milliseconds())}
 	for more := true; more; {
 		var reply wirepb.MonitorReply
@@ -69,6 +72,7 @@ func (c *Client) MeasureActivity(ctx context.Context, window time.Duration) (*Ac
 			client := ClientLoad{Session: cfs.SessionID(m.Session), Name: m.Name, Kind: m.Kind, Addr: m.Addr, Version: m.Version, SilentMS: m.SilentMs}
 			if span := m.Activity.GetSpanMs(); span > 0 {
 				client.Rates = &Rates{}
+				jobs.add(m)
 				for _, u := range m.Activity.Users {
 					user := users[u.Uid]
 					user.Rates.add(u, span)
@@ -83,5 +87,6 @@ func (c *Client) MeasureActivity(ctx context.Context, window time.Duration) (*Ac
 	for _, uid := range slices.Sorted(maps.Keys(users)) {
 		a.Users = append(a.Users, users[uid])
 	}
+	a.Jobs = jobs.sorted()
 	return a, nil
 }

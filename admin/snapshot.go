@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"path"
 	"slices"
 	"time"
@@ -36,6 +35,8 @@ type Schedule struct {
 	Name  string        `json:"name"`
 	Every time.Duration `json:"every_ns"`
 	Keep  int           `json:"keep"`
+	// MountedLimit is how long an older snapshot stays while it is mounted. Zero means seven days.
+	MountedLimit time.Duration `json:"mounted_limit_ns,omitempty"`
 }
 
 func checkSnapshotName(what, name string, maxBytes int) error {
@@ -162,8 +163,10 @@ func (c *Client) readSnapshots(ctx context.Context, dir cfs.Ino) ([]Snapshot, er
 // and the time, such as hourly-2026-01-31T09-00-00Z. A schedule deletes only its own snapshots.
 func (c *Client) SetSchedule(ctx context.Context, s Schedule) error {
 	switch {
-	case s.Every < cfs.MinSnapshotInterval || s.Every > math.MaxInt64/2:
+	case s.Every < cfs.MinSnapshotInterval || s.Every > cfs.MaxSnapshotInterval:
 		return cfs.Errorf("", cfs.Usage, "invalid interval %v: want from %v to 100 years", s.Every, cfs.MinSnapshotInterval)
+	case s.MountedLimit < 0 || s.MountedLimit > cfs.MaxSnapshotInterval:
+		return cfs.Errorf("", cfs.Usage, "invalid limit %v for mounted snapshots: want up to 100 years", s.MountedLimit)
 	case s.Keep < 1 || s.Keep >= cfs.MaxSnapshots:
 		return cfs.Errorf("", cfs.Usage, "cannot keep %d snapshots: want 1 to %d", s.Keep, cfs.MaxSnapshots-1)
 	}
@@ -174,7 +177,9 @@ func (c *Client) SetSchedule(ctx context.Context, s Schedule) error {
 	if err != nil {
 		return err
 	}
-	return c.changeVolumes(ctx, s.Path, nil, cfs.Op{Kind: cfs.OpSetSchedule, Ino: a.Ino, Name: s.Name, Index: uint64(s.Every), Flags: uint32(s.Keep)})
+	return c.changeVolumes(ctx, s.Path, nil, cfs.Op{
+		Kind: cfs.OpSetSchedule, Ino: a.Ino, Name: s.Name, Index: uint64(s.Every), Flags: uint32(s.Keep), Attr: cfs.Attr{Size: uint64(s.MountedLimit)},
+	})
 }
 
 // RemoveSchedule removes a schedule. The snapshots that it has taken stay.
@@ -214,7 +219,7 @@ func (c *Client) readSchedules(ctx context.Context, dir cfs.Ino) ([]Schedule, er
 		}
 		for _, s := range a.Schedules {
 			if q.Dir, q.Name = s.Dir, s.Name; s.Path != "" { // The leader removes the others soon.
-				all = append(all, Schedule{Path: s.Path, Name: s.Name, Every: s.Every, Keep: int(s.Keep)})
+				all = append(all, Schedule{Path: s.Path, Name: s.Name, Every: s.Every, Keep: int(s.Keep), MountedLimit: s.MountedLimit})
 			}
 		}
 		if !a.More || len(a.Schedules) == 0 {
@@ -223,8 +228,13 @@ func (c *Client) readSchedules(ctx context.Context, dir cfs.Ino) ([]Schedule, er
 	}
 }
 
-// checkSchedules warns of the snapshot schedules that failed in the leader's last run.
+// checkSchedules warns of the snapshot schedules that failed in the leader's last run, of those
+// that a promoted site lacks, and of overdue snapshots.
 func (h *Health) checkSchedules(v *survey) {
+	h.checkOverdueSnapshots(v)
+	for _, dir := range v.Reply.GetMissingSchedules() {
+		h.report(healthcheck.SnapshotScheduleMissing, "%q had a snapshot schedule at the other site, and has none at this promoted one", dir).Path = string(dir)
+	}
 	listed := v.Reply.GetScheduleFailures()
 	for _, f := range listed {
 		r := h.report(healthcheck.SnapshotScheduleFailing, "snapshot schedule %q of %q is failing: %s", f.Name, f.Path, printable.Escape(string(f.Reason)))
