@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ctxtime"
+	"github.com/claudefs/claudefs/mgmt/internal/deleted"
 	"github.com/claudefs/claudefs/mgmt/internal/index"
 	"github.com/claudefs/claudefs/mgmt/internal/load"
 )
@@ -26,7 +27,8 @@ type backend struct {
 	mu     sync.Mutex
 	client *admin.Client
 	idx    *index.Index
-	err    error // why client and idx are nil
+	log    *deleted.Log
+	err    error // why client, idx and log are nil
 }
 
 func newBackend(cfg Config) *backend {
@@ -45,10 +47,16 @@ func (b *backend) index() (*index.Index, error) {
 	return b.idx, b.err
 }
 
-func (b *backend) set(client *admin.Client, idx *index.Index, err error) {
+func (b *backend) deleted() (*deleted.Log, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.client, b.idx, b.err = client, idx, err
+	return b.log, b.err
+}
+
+func (b *backend) set(client *admin.Client, idx *index.Index, log *deleted.Log, err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.client, b.idx, b.log, b.err = client, idx, log, err
 }
 
 // run connects, and then runs the indexer and the sampler until ctx ends.
@@ -57,13 +65,20 @@ func (b *backend) run(ctx context.Context) error {
 	if client == nil {
 		return err
 	}
+	log := deleted.New(deleted.Config{
+		Dir: filepath.Join(b.cfg.StateDir, "deleted"), MaxBytes: b.cfg.DeletedBytes, Logger: b.cfg.Logger.With("part", "deleted"),
+	})
 	idx, err := index.Open(index.Config{
-		Dir: filepath.Join(b.cfg.StateDir, "index"), Admin: client, Rescan: b.cfg.Rescan, Logger: b.cfg.Logger.With("part", "index"),
+		Dir: filepath.Join(b.cfg.StateDir, "index"), Admin: client, Rescan: b.cfg.Rescan, Recorder: log, Logger: b.cfg.Logger.With("part", "index"),
 	})
 	if err != nil {
 		return errors.Join(err, client.Close())
 	}
-	b.set(client, idx, nil)
+	// The index's lock also keeps a second process away from these files.
+	if err := log.Load(); err != nil {
+		return errors.Join(err, idx.Close(), client.Close())
+	}
+	b.set(client, idx, log, nil)
 	var sampling sync.WaitGroup
 	sampling.Go(func() { b.sampler.Run(ctx, client, b.cfg.SampleInterval) })
 	idx.Run(ctx)
@@ -85,7 +100,7 @@ func (b *backend) connect(ctx context.Context) (*admin.Client, error) {
 		case !logged:
 			b.cfg.Logger.Warn("cannot reach the cluster; retrying", "err", err)
 		}
-		b.set(nil, nil, err)
+		b.set(nil, nil, nil, err)
 		if ctxtime.Sleep(ctx, connectPause) != nil {
 			return nil, nil
 		}

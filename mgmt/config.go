@@ -47,6 +47,8 @@ type Config struct {
 	// Rescan is the time between full scans, which refresh the access times in the index. The default
 	// is 24 h, and a negative value turns them off.
 	Rescan time.Duration
+	// DeletedBytes limits the records of removals and renames. The default is DefaultDeletedBytes.
+	DeletedBytes int64
 	// SampleInterval is the time between two points of the load charts. The default is 2 s.
 	SampleInterval time.Duration
 
@@ -71,6 +73,8 @@ func (c *Config) complete() error {
 		return cfs.Errorf("--state-dir", cfs.Usage, "want a directory")
 	case (c.CertFile == "") != (c.KeyFile == ""):
 		return cfs.Errorf("--https-cert, --https-key", cfs.Usage, "want both or neither")
+	case c.DeletedBytes != 0 && c.DeletedBytes < minDeletedBytes:
+		return cfs.Errorf("--deleted-size", cfs.Usage, "want at least 1 MiB")
 	case c.SampleInterval < 0 || c.Query.Timeout < 0 || c.Query.MemoryBytes < 0 || c.Query.Concurrency < 0:
 		return cfs.Errorf("", cfs.Usage, "the sample interval and the query limits must not be negative")
 	}

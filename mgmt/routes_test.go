@@ -98,6 +98,8 @@ func TestEveryRoute(t *testing.T) {
 		{"clients", "", 200, `"clients":[`},
 		{"events?kind=election&since=1d", "", 200, "became the leader"},
 		{"events?kind=other", "", 400, "invalid kind"},
+		{"deleted?path=/none", "", 200, `"records":[]`},
+		{"deleted?path=none", "", 400, "absolute path"},
 		{"top", "", 200, `"leader":1`},
 		{"traces?since=10m&limit=5", "", 200, `"operations":[`},
 		{"traces?since=-1s", "", 400, "positive duration"},

@@ -23,7 +23,7 @@ var (
 	publicRoutes = []string{"/healthz", "openapi.json", "login", "logout"}
 	// readRoutes are the POST routes that change nothing.
 	readRoutes  = []string{"login", "logout", "query"}
-	adminReads  = []string{"tokens", "audit"}
+	adminReads  = []string{"tokens", "audit", "deleted"}
 	ownerRoutes = []string{"tokens", "tokens/create", "tokens/revoke"}
 	localRoutes = []string{"whoami", "index", "query", "report"}
 )

@@ -80,7 +80,7 @@ func New(cfg Config) (_ *Server, err error) {
 	}
 	s.url = fmt.Sprintf("https://%s/", net.JoinHostPort(names[0], fmt.Sprint(s.listeners[0].Addr().(*net.TCPAddr).Port)))
 	s.handler = api.New(api.Config{
-		Cluster: s.backend.cluster, Index: s.backend.index, Load: &s.backend.sampler, Tokens: tokens, Audit: log,
+		Cluster: s.backend.cluster, Index: s.backend.index, Deleted: s.backend.deleted, Load: &s.backend.sampler, Tokens: tokens, Audit: log,
 		Query: cfg.queryEngine(), UI: ui.Handler(), URL: s.url, Logger: cfg.Logger,
 		OwnsHost: func(host string) bool {
 			return slices.Contains(names, host) || cert.Certificate(time.Now()).Leaf.VerifyHostname(host) == nil

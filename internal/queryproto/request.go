@@ -8,7 +8,7 @@ import (
 )
 
 // Version changes with every incompatible change of the protocol or of the index's columns.
-const Version = 1
+const Version = 2
 
 // The operations, and the files that each one inherits.
 const (
@@ -58,6 +58,32 @@ type Request struct {
 	Report  Report
 	SQL     string
 	MaxRows int
+	// Deleted is nil unless the caller may see the records of removals.
+	Deleted *Deleted
+}
+
+// Deleted describes the records of removals and renames. Their files follow those of the operation.
+type Deleted struct {
+	Files     int
+	Since     time.Time // earlier records have expired
+	Snapshots []Snapshot
+	Gaps      []Gap
+}
+
+// Snapshot is one from which files can be restored.
+type Snapshot struct {
+	ID      uint64
+	Name    string
+	Prefix  string // the path of its directory, with a final slash
+	Created time.Time
+	LeftOut []string // the prefixes of scratch volumes
+	Restore string   // the command, up to the path in the snapshot
+}
+
+// Gap is a time for which records are missing.
+type Gap struct {
+	From, To time.Time
+	Reason   string
 }
 
 // Args returns the child's arguments, without the program's name.

@@ -17,6 +17,7 @@ import (
 	"github.com/claudefs/claudefs/mgmt/internal/apidoc"
 	"github.com/claudefs/claudefs/mgmt/internal/audit"
 	"github.com/claudefs/claudefs/mgmt/internal/auth"
+	"github.com/claudefs/claudefs/mgmt/internal/deleted"
 	"github.com/claudefs/claudefs/mgmt/internal/index"
 	"github.com/claudefs/claudefs/mgmt/internal/load"
 	"github.com/claudefs/claudefs/mgmt/internal/query"
@@ -40,9 +41,10 @@ const (
 
 // Config holds the parts behind the API.
 type Config struct {
-	// Cluster and Index return an error until the server has its identity for the cluster.
+	// Cluster, Index and Deleted return an error until the server has its identity for the cluster.
 	Cluster func() (*admin.Client, error)
 	Index   func() (*index.Index, error)
+	Deleted func() (*deleted.Log, error)
 	Query   *query.Engine
 	Tokens  *auth.Store
 	Audit   *audit.Log

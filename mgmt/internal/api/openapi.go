@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/mgmt/internal/apidoc"
 	"github.com/claudefs/claudefs/mgmt/internal/audit"
+	"github.com/claudefs/claudefs/mgmt/internal/deleted"
 	"github.com/claudefs/claudefs/mgmt/internal/index"
 	"github.com/claudefs/claudefs/mgmt/internal/load"
 	"github.com/claudefs/claudefs/mgmt/internal/query"
@@ -21,12 +22,15 @@ const apiDescription = `The HTTP API of "cfs mgmt". Documents are those of "cfs 
 
 // schemaNames renames the types whose names are ambiguous outside their packages.
 var schemaNames = map[reflect.Type]string{
-	reflect.TypeFor[index.Status](): "IndexStatus",
-	reflect.TypeFor[audit.Entry]():  "AuditEntry",
-	reflect.TypeFor[load.History](): "LoadHistory",
-	reflect.TypeFor[load.Sample]():  "LoadSample",
-	reflect.TypeFor[query.Result](): "QueryResult",
-	reflect.TypeFor[query.Column](): "QueryColumn",
+	reflect.TypeFor[index.Status]():   "IndexStatus",
+	reflect.TypeFor[deleted.Result](): "DeletedResult",
+	reflect.TypeFor[deleted.Record](): "DeletedRecord",
+	reflect.TypeFor[deleted.Gap]():    "DeletedGap",
+	reflect.TypeFor[audit.Entry]():    "AuditEntry",
+	reflect.TypeFor[load.History]():   "LoadHistory",
+	reflect.TypeFor[load.Sample]():    "LoadSample",
+	reflect.TypeFor[query.Result]():   "QueryResult",
+	reflect.TypeFor[query.Column]():   "QueryColumn",
 }
 
 // OpenAPI returns the description of all routes, as indented JSON.

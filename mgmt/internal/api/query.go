@@ -1,6 +1,8 @@
 package api
 
 import (
+	"strings"
+
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/mgmt/internal/index"
 	"github.com/claudefs/claudefs/mgmt/internal/query"
@@ -8,13 +10,22 @@ import (
 
 // QueryRequest asks for the result of an SQL statement.
 type QueryRequest struct {
-	SQL     string `json:"sql" doc:"One SELECT statement over the view files, of at most 64 KiB."`
+	SQL     string `json:"sql" doc:"One SELECT statement over the view files, or for administrators deleted and deleted_gaps, of at most 64 KiB."`
 	MaxRows int    `json:"max_rows,omitempty" doc:"The result is truncated after this many rows. The default and the maximum is 1000000."`
 }
 
 func runQuery(c *call, in *QueryRequest) (*query.Result, error) {
 	return c.onIndex(func(snap *index.Snapshot) (*query.Result, error) {
-		return c.cfg.Query.SQL(c.ctx, snap, c.caller.cred(), in.SQL, in.MaxRows)
+		// These tables need the cluster, and other queries must work during an outage.
+		if c.caller.access < Admin || !strings.Contains(strings.ToLower(in.SQL), "deleted") {
+			return c.cfg.Query.SQL(c.ctx, snap, c.caller.cred(), in.SQL, in.MaxRows)
+		}
+		tables, err := onCluster(openDeletedTables)(c, &empty{})
+		if err != nil {
+			return nil, err
+		}
+		defer tables.Close()
+		return c.cfg.Query.SQLWithDeleted(c.ctx, snap, tables, c.caller.cred(), in.SQL, in.MaxRows)
 	})
 }
 

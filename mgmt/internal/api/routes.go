@@ -4,6 +4,11 @@ import "github.com/claudefs/claudefs/admin"
 
 // Routes returns all routes. No two have the same path.
 func Routes() []Route {
+	return append(serverRoutes(), clusterRoutes()...)
+}
+
+// serverRoutes returns the routes that concern cfs mgmt itself.
+func serverRoutes() []Route {
 	return []Route{
 		raw("/healthz", Public, "Report that this server runs, whatever the state of the cluster.", "text/plain; charset=utf-8", healthz),
 		raw("/metrics", Reader, "Get this server's metrics, for Prometheus.", metricsType, serveMetrics),
@@ -16,7 +21,12 @@ func Routes() []Route {
 		change("tokens/create", Owner, "Create a token. Its secret is returned only once.", createToken),
 		change("tokens/revoke", Owner, "Delete a token and end its sessions.", revokeToken),
 		get("audit", Admin, "Read the audit log.", readAudit),
+	}
+}
 
+// clusterRoutes returns the routes that concern the cluster and its files.
+func clusterRoutes() []Route {
+	return []Route{
 		get("health", Reader, "Get the cluster's health and the next steps. It succeeds even if no server responds.", health),
 		get("health/checks", Reader, "List all health checks, with their runbooks, states and mutes.", onCluster(listChecks)),
 		change("health/mute", Admin, "Hide the warnings of a check, and silence its alert.", onCluster(muteCheck)),
@@ -71,5 +81,6 @@ func Routes() []Route {
 		get("index", User, "Get the state and the lag of the index.", indexStatus),
 		post("query", User, "Run SQL over the files that the caller could list.", runQuery),
 		get("report", User, "Run a ready report over the files that the caller could list.", runReport),
+		get("deleted", Admin, "List the removals, replacements and renames at or below a path.", onCluster(listDeleted)),
 	}
 }

@@ -51,14 +51,27 @@ func removeVolume(c *clusterCall, in *pathRequest) (*admin.Volume, error) {
 }
 
 type snapshotList struct {
-	Snapshots []admin.Snapshot `json:"snapshots"`
+	Snapshots []listedSnapshot `json:"snapshots"`
+}
+
+type listedSnapshot struct {
+	admin.Snapshot
+	Mounts admin.SnapshotMounts `json:"mounts"`
 }
 
 func listSnapshots(c *clusterCall, _ *empty) (*snapshotList, error) {
 	v := c.view()
 	snapshots, err := c.Snapshots(c.ctx, "")
 	snapshots, err = visible(v, snapshots, err, func(s *admin.Snapshot) bool { return v.shows(s.Path) && v.lists(s.Path) })
-	return &snapshotList{snapshots}, err
+	if err != nil {
+		return nil, err
+	}
+	mounted, err := c.MountedSnapshots(c.ctx)
+	list := &snapshotList{}
+	for _, s := range snapshots {
+		list.Snapshots = append(list.Snapshots, listedSnapshot{s, mounted.Of(&s)})
+	}
+	return list, err
 }
 
 type nameRequest struct {
@@ -87,12 +100,13 @@ func listSchedules(c *clusterCall, _ *empty) (*scheduleList, error) {
 
 type scheduleRequest struct {
 	nameRequest
-	Every time.Duration `json:"every_ns"`
-	Keep  int           `json:"keep" doc:"How many of the newest snapshots stay."`
+	Every        time.Duration `json:"every_ns"`
+	Keep         int           `json:"keep" doc:"How many of the newest snapshots stay."`
+	MountedLimit time.Duration `json:"mounted_limit_ns,omitempty" doc:"How long an older snapshot stays while it is mounted. The default is 7 days."`
 }
 
 func setSchedule(c *clusterCall, in *scheduleRequest) (*admin.Schedule, error) {
-	s := admin.Schedule{Path: in.Path, Name: in.Name, Every: in.Every, Keep: in.Keep}
+	s := admin.Schedule{Path: in.Path, Name: in.Name, Every: in.Every, Keep: in.Keep, MountedLimit: in.MountedLimit}
 	return &s, c.SetSchedule(c.ctx, s)
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ctxtime"
+	"github.com/claudefs/claudefs/mgmt/internal/parquetfile"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -119,7 +120,7 @@ func (w *indexer) start(ctx context.Context, j *job, rows func(ctx context.Conte
 	j.done = make(chan struct{})
 	w.jobs = append(w.jobs, j)
 	go func() {
-		j.out, j.err = writeFile(w.path(fmt.Sprintf("%s-%d.parquet", kind, seq)), rows(ctx, seq))
+		j.out, j.err = parquetfile.Write(w.path(fmt.Sprintf("%s-%d.parquet", kind, seq)), rows(ctx, seq))
 		j.cancel()
 		close(j.done)
 		select {
@@ -134,7 +135,7 @@ func (x *Index) mergeRows(ctx context.Context, files []file, base bool) iter.Seq
 	return func(yield func(Row, error) bool) {
 		var paths []string
 		for _, f := range files {
-			if err := f.verify(x.cfg.Dir); err != nil {
+			if err := f.Verify(x.cfg.Dir); err != nil {
 				yield(Row{}, err)
 				return
 			}
@@ -156,12 +157,12 @@ func (x *Index) mergeRows(ctx context.Context, files []file, base bool) iter.Seq
 func (x *Index) scanRows(ctx context.Context, seq uint64, paced bool) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
 		defer x.scanned.Store(0)
-		limiter := rate.NewLimiter(rescanRate, batchRows)
+		limiter := rate.NewLimiter(rescanRate, parquetfile.BatchRows)
 		for from := cfs.Ino(0); ; {
 			var failure error
 			for n, err := range x.cfg.Admin.Scan(ctx, admin.ScanOptions{From: from, Xattrs: true}) {
-				if x.scanned.Add(1)%batchRows == 0 && paced && err == nil {
-					err = limiter.WaitN(ctx, batchRows)
+				if x.scanned.Add(1)%parquetfile.BatchRows == 0 && paced && err == nil {
+					err = limiter.WaitN(ctx, parquetfile.BatchRows)
 				}
 				if failure = err; err != nil {
 					break
@@ -192,7 +193,7 @@ func (w *indexer) finishJobs() error {
 			continue
 		}
 		w.jobs = slices.DeleteFunc(w.jobs, func(other *job) bool { return other == j })
-		if errors.Is(j.err, errDamaged) {
+		if errors.Is(j.err, parquetfile.ErrDamaged) {
 			return w.discard(j.err)
 		}
 		err := j.err

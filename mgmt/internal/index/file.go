@@ -2,103 +2,21 @@ package index
 
 import (
 	"errors"
-	"fmt"
-	"hash/crc32"
 	"io"
 	"iter"
 	"os"
-	"path/filepath"
 
 	"github.com/parquet-go/parquet-go"
 
-	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/mgmt/internal/parquetfile"
 )
-
-const (
-	// groupRows is the size of a row group: the unit of a reader's parallelism and of the writer's
-	// memory.
-	groupRows = 1 << 17
-	// batchRows is how many rows pass to or from the Parquet library at once.
-	batchRows = 1024
-)
-
-// errDamaged marks an index whose files are not those that its manifest describes.
-var errDamaged = errors.New("the index is damaged")
 
 // file describes a Parquet file of the index.
-type file struct {
-	Name  string `json:"name"`
-	Rows  int64  `json:"rows"`
-	Bytes int64  `json:"bytes"`
-	CRC32 uint32 `json:"crc32"`
-}
+type file = parquetfile.File
 
 // WriteFile writes rows, which must be sorted by Ino and Link, to a new Parquet file.
 func WriteFile(path string, rows iter.Seq2[Row, error]) error {
-	_, err := writeFile(path, rows)
-	return err
-}
-
-// writeFile creates a durable file, or leaves none.
-func writeFile(path string, rows iter.Seq2[Row, error]) (file, error) {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return file{}, err
-	}
-	out, sum := file{Name: filepath.Base(path)}, crc32.NewIEEE()
-	if out.Rows, err = encode(io.MultiWriter(f, sum), rows); err == nil {
-		out.CRC32 = sum.Sum32()
-		out.Bytes, err = f.Seek(0, io.SeekCurrent)
-	}
-	if err == nil {
-		err = errors.Join(f.Sync(), durable.SyncDir(filepath.Dir(path)))
-	}
-	if closeErr := f.Close(); err == nil {
-		err = closeErr
-	}
-	if err != nil {
-		_ = os.Remove(path) // The next Open removes it otherwise.
-		return file{}, err
-	}
-	return out, nil
-}
-
-func encode(to io.Writer, rows iter.Seq2[Row, error]) (count int64, err error) {
-	w := parquet.NewGenericWriter[Row](to, parquet.Compression(&parquet.Zstd), parquet.MaxRowsPerRowGroup(groupRows))
-	batch := make([]Row, 0, batchRows)
-	for r, err := range rows {
-		if err != nil {
-			return 0, err
-		}
-		count++
-		if batch = append(batch, r); len(batch) == batchRows {
-			if _, err := w.Write(batch); err != nil {
-				return 0, err
-			}
-			batch = batch[:0]
-		}
-	}
-	if _, err := w.Write(batch); err != nil {
-		return 0, err
-	}
-	return count, w.Close()
-}
-
-// verify checks the size and the checksum of a file, so that the Parquet decoder only gets bytes
-// that its encoder wrote.
-func (f file) verify(dir string) error {
-	in, err := os.Open(filepath.Join(dir, f.Name))
-	if errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("%w: %s is missing", errDamaged, f.Name)
-	} else if err != nil {
-		return err
-	}
-	defer in.Close()
-	sum := crc32.NewIEEE()
-	n, err := io.Copy(sum, in)
-	if err == nil && (n != f.Bytes || sum.Sum32() != f.CRC32) {
-		return fmt.Errorf("%w: %s has the wrong checksum", errDamaged, f.Name)
-	}
+	_, err := parquetfile.Write(path, rows)
 	return err
 }
 
@@ -114,15 +32,11 @@ func openCursor(path string) (*cursor, error) {
 	if err != nil {
 		return nil, err
 	}
-	info, err := in.Stat()
+	reader, err := parquetfile.NewReader[Row](in)
 	if err != nil {
 		return nil, errors.Join(err, in.Close())
 	}
-	f, err := parquet.OpenFile(in, info.Size(), parquet.SkipPageIndex(true), parquet.SkipBloomFilters(true))
-	if err != nil {
-		return nil, errors.Join(err, in.Close())
-	}
-	c := &cursor{in: in, reader: parquet.NewGenericReader[Row](f)}
+	c := &cursor{in: in, reader: reader}
 	if err := c.fill(); err != nil {
 		c.close()
 		return nil, err
@@ -132,7 +46,7 @@ func openCursor(path string) (*cursor, error) {
 
 // fill reads into new memory, because the consumer may still hold earlier rows.
 func (c *cursor) fill() error {
-	rows := make([]Row, batchRows)
+	rows := make([]Row, parquetfile.BatchRows)
 	n, err := c.reader.Read(rows)
 	if c.rows = rows[:n]; err == io.EOF {
 		return nil

@@ -12,9 +12,11 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/mgmt/internal/parquetfile"
 )
 
-// maxDeltaInodes bounds the inodes of a new delta, and thus the memory for catching up.
+// maxDeltaInodes bounds the inodes of a new delta and the changes for the Recorder, and thus the
+// memory for catching up.
 const maxDeltaInodes = 1 << 16
 
 // indexer is the state of Run. Only its goroutine commits manifests.
@@ -26,6 +28,7 @@ type indexer struct {
 	wake chan struct{}
 	// A base needs far more space and time than a merge of deltas, so one can fail without the other.
 	baseRetry, mergeRetry retry
+	discarded             string // why the index was last emptied
 }
 
 func (x *Index) newIndexer() *indexer {
@@ -87,7 +90,7 @@ func (w *indexer) save(m manifest, added ...file) error {
 func (w *indexer) discard(reason any) error {
 	w.cfg.Logger.Warn("building the index again", "reason", reason)
 	w.cancelJobs()
-	w.baseRetry, w.mergeRetry = retry{}, retry{}
+	w.baseRetry, w.mergeRetry, w.discarded = retry{}, retry{}, fmt.Sprint(reason)
 	return w.save(manifest{})
 }
 
@@ -96,7 +99,7 @@ func (w *indexer) discard(reason any) error {
 func (w *indexer) checkFiles() error {
 	for _, f := range w.m.files() {
 		if info, err := os.Stat(w.path(f.Name)); errors.Is(err, os.ErrNotExist) || err == nil && info.Size() != f.Bytes {
-			return w.discard(fmt.Errorf("%w: %s is missing or has the wrong size", errDamaged, f.Name))
+			return w.discard(fmt.Errorf("%w: %s is missing or has the wrong size", parquetfile.ErrDamaged, f.Name))
 		}
 	}
 	return nil
@@ -159,6 +162,11 @@ func (w *indexer) attach(ctx context.Context) error {
 	} else if c == nil {
 		return fmt.Errorf("the journal consumer %s was removed", w.consumer)
 	}
+	if w.cfg.Recorder != nil {
+		if err := w.cfg.Recorder.Restart(c.Index, cmp.Or(w.discarded, "the index was built again")); err != nil {
+			return err
+		}
+	}
 	return w.save(manifest{Position: admin.Position{Index: c.Index}, Acked: c.Index, Updated: time.Now()})
 }
 
@@ -173,17 +181,22 @@ func (w *indexer) volumes(ctx context.Context) ([]uint64, error) {
 }
 
 // changedInodes returns the inodes that the next changes affect, in order, and the position after
-// those changes.
+// those changes. It passes the changes to the Recorder, before any of them is acknowledged.
 func (w *indexer) changedInodes(ctx context.Context) (inos []cfs.Ino, next admin.Position, more bool, err error) {
 	next = w.m.Position
-	changed := map[cfs.Ino]bool{}
+	changed, complete := map[cfs.Ino]bool{}, time.Now()
+	var recorded []cfs.Change
 	for c, err := range w.cfg.Admin.Journal(ctx, next) {
 		if err != nil {
 			return nil, next, false, fmt.Errorf("read the journal: %w", err)
 		}
 		// A delta ends between log entries, which is where a consumer's index can be.
-		if more = c.N == 0 && len(changed) >= maxDeltaInodes; more {
+		if more = c.N == 0 && max(len(changed), len(recorded)) >= maxDeltaInodes; more {
+			complete = time.Time{}
 			break
+		}
+		if c.Kind == cfs.OpUnlink || c.Kind == cfs.OpRmdir || c.Kind == cfs.OpRename {
+			recorded = append(recorded, c)
 		}
 		for _, ino := range [...]cfs.Ino{c.Ino, c.Other, c.Dir, c.NewDir} {
 			changed[ino] = true
@@ -191,7 +204,10 @@ func (w *indexer) changedInodes(ctx context.Context) (inos []cfs.Ino, next admin
 		next = admin.Position{Index: c.Index + 1}
 	}
 	delete(changed, 0)
-	return slices.Sorted(maps.Keys(changed)), next, more, nil
+	if w.cfg.Recorder != nil {
+		err = w.cfg.Recorder.Record(w.m.Position.Index, next.Index, recorded, complete)
+	}
+	return slices.Sorted(maps.Keys(changed)), next, more, err
 }
 
 // follow writes a delta for the next changes. It reports whether there are further ones.
@@ -210,7 +226,7 @@ func (w *indexer) follow(ctx context.Context) (more bool, err error) {
 	switch {
 	case len(changed) > 0:
 		seq := w.nextSeq()
-		f, err := writeFile(w.path(fmt.Sprintf("delta-%d.parquet", seq)), deltaRows(changed, w.cfg.Admin.Inodes(ctx, changed), seq))
+		f, err := parquetfile.Write(w.path(fmt.Sprintf("delta-%d.parquet", seq)), deltaRows(changed, w.cfg.Admin.Inodes(ctx, changed), seq))
 		if err != nil {
 			return false, err
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/mgmt/internal/parquetfile"
 )
 
 const (
@@ -37,7 +38,19 @@ type Config struct {
 	// Rescan is the time between scans, which refresh access times. The default is 24 h, and a
 	// negative value turns them off.
 	Rescan time.Duration
-	Logger *slog.Logger
+	// Recorder, if set, gets the changes that the index reads from the journal.
+	Recorder Recorder
+	Logger   *slog.Logger
+}
+
+// Recorder shares the index's consumer of the journal. After an error or a crash, it gets the same
+// changes again.
+type Recorder interface {
+	// Restart says that the journal continues at a log index, and that earlier changes are missing.
+	Restart(at uint64, reason string) error
+	// Record stores the changes that remove or rename names among the log indexes from to next,
+	// exclusive. complete is a time before which no further change was committed, or zero.
+	Record(from, next uint64, changes []cfs.Change, complete time.Time) error
 }
 
 // The values of Status.State.
@@ -108,7 +121,7 @@ func (x *Index) open() (err error) {
 	} else if err != nil {
 		return os.NewSyscallError("flock", err)
 	}
-	if x.m, err = loadManifest(dir); errors.Is(err, errDamaged) {
+	if x.m, err = loadManifest(dir); errors.Is(err, parquetfile.ErrDamaged) {
 		x.cfg.Logger.Warn("building the index again", "reason", err)
 	} else if err != nil {
 		return err

@@ -19,6 +19,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/testkit/testcluster"
+	"github.com/claudefs/claudefs/mgmt/internal/parquetfile"
 	"github.com/claudefs/claudefs/sdk"
 )
 
@@ -163,7 +164,7 @@ func (f *fixture) checkEqual() {
 	for name, info := range f.walk() {
 		r, a := rows[name], info.Sys().(*cfs.Attr)
 		got := fmt.Sprint(r.Ino, r.Type, r.Mode, r.Nlink, r.UID, r.GID, r.Size, r.Allocated, r.Mtime, r.Ctime, r.Btime)
-		want := fmt.Sprint(uint64(a.Ino), typeName(a.Mode), a.Mode&0o7777, a.Nlink, a.UID, a.GID, a.Size, a.Blocks*512, a.MtimeNS, a.CtimeNS, a.BtimeNS)
+		want := fmt.Sprint(uint64(a.Ino), TypeName(a.Mode), a.Mode&0o7777, a.Nlink, a.UID, a.GID, a.Size, a.Blocks*512, a.MtimeNS, a.CtimeNS, a.BtimeNS)
 		if delete(rows, name); got != want {
 			f.t.Errorf("%q: the index has %s, want %s", name, got, want)
 		}
@@ -485,7 +486,7 @@ func FuzzParseManifest(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text []byte) {
 		m, err := parseManifest(text)
 		if err != nil {
-			if !errors.Is(err, errDamaged) {
+			if !errors.Is(err, parquetfile.ErrDamaged) {
 				t.Errorf("error %v", err)
 			}
 			return

@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/mgmt/internal/parquetfile"
 )
 
 const (
@@ -57,18 +58,18 @@ func (m *manifest) files() []file {
 func parseManifest(text []byte) (manifest, error) {
 	var m manifest
 	if len(text) > maxManifestBytes {
-		return m, fmt.Errorf("%w: %s is larger than %d bytes", errDamaged, manifestName, maxManifestBytes)
+		return m, fmt.Errorf("%w: %s is larger than %d bytes", parquetfile.ErrDamaged, manifestName, maxManifestBytes)
 	}
 	if err := json.Unmarshal(text, &m); err != nil {
-		return m, fmt.Errorf("%w: %s: %v", errDamaged, manifestName, err)
+		return m, fmt.Errorf("%w: %s: %v", parquetfile.ErrDamaged, manifestName, err)
 	}
 	if m.Version != manifestVersion {
-		return m, fmt.Errorf("%w: %s has version %d, want %d", errDamaged, manifestName, m.Version, manifestVersion)
+		return m, fmt.Errorf("%w: %s has version %d, want %d", parquetfile.ErrDamaged, manifestName, m.Version, manifestVersion)
 	}
 	seen := map[string]bool{}
 	for _, f := range m.files() {
 		if !fileName.MatchString(f.Name) || seen[f.Name] || f.Rows < 0 {
-			return m, fmt.Errorf("%w: %s lists the invalid file %q", errDamaged, manifestName, f.Name)
+			return m, fmt.Errorf("%w: %s lists the invalid file %q", parquetfile.ErrDamaged, manifestName, f.Name)
 		}
 		seen[f.Name] = true
 	}
@@ -94,7 +95,7 @@ func loadManifest(dir string) (manifest, error) {
 		return manifest{}, err
 	}
 	for _, f := range m.files() {
-		if err := f.verify(dir); err != nil {
+		if err := f.Verify(dir); err != nil {
 			return manifest{}, err
 		}
 	}

@@ -54,7 +54,8 @@ func Text(name string) string {
 	return b.String()
 }
 
-func typeName(mode uint32) string {
+// TypeName returns the value of Row.Type for a mode.
+func TypeName(mode uint32) string {
 	switch mode & cfs.ModeType {
 	case syscall.S_IFDIR:
 		return "dir"
@@ -76,7 +77,7 @@ func typeName(mode uint32) string {
 func yieldInode(n *cfs.ScannedInode, seq uint64, yield func(Row, error) bool) bool {
 	a := &n.Attr
 	r := Row{
-		Ino: uint64(a.Ino), Type: typeName(a.Mode), Size: a.Size, Allocated: a.Blocks * blockBytes,
+		Ino: uint64(a.Ino), Type: TypeName(a.Mode), Size: a.Size, Allocated: a.Blocks * blockBytes,
 		Nlink: a.Nlink, UID: a.UID, GID: a.GID, Mode: a.Mode &^ cfs.ModeType,
 		Atime: a.AtimeNS, Mtime: a.MtimeNS, Ctime: a.CtimeNS, Btime: a.BtimeNS, Seq: seq,
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/queryproto"
+	"github.com/claudefs/claudefs/mgmt/internal/deleted"
 	"github.com/claudefs/claudefs/mgmt/internal/index"
 )
 
@@ -78,6 +79,12 @@ func invalid(format string, args ...any) error { return cfs.Errorf("", cfs.Inval
 // SQL runs one SELECT statement on the view "files", which holds the entries that the caller may
 // see. The result is truncated after maxRows rows, or after MaxRows if maxRows is 0.
 func (e *Engine) SQL(ctx context.Context, snap *index.Snapshot, caller cfs.Cred, text string, maxRows int) (*Result, error) {
+	return e.SQLWithDeleted(ctx, snap, &deleted.Tables{}, caller, text, maxRows)
+}
+
+// SQLWithDeleted is like SQL, and adds the views "deleted" and "deleted_gaps" whoever the caller
+// is.
+func (e *Engine) SQLWithDeleted(ctx context.Context, snap *index.Snapshot, tables *deleted.Tables, caller cfs.Cred, text string, maxRows int) (*Result, error) {
 	switch {
 	case len(text) > MaxSQLBytes:
 		return nil, invalid("the query has %d bytes: the limit is %d", len(text), MaxSQLBytes)
@@ -86,11 +93,11 @@ func (e *Engine) SQL(ctx context.Context, snap *index.Snapshot, caller cfs.Cred,
 	case maxRows < 0 || maxRows > MaxRows:
 		return nil, invalid("invalid row limit %d: want 1 to %d", maxRows, MaxRows)
 	}
-	req := queryproto.Request{SQL: text, MaxRows: cmp.Or(maxRows, MaxRows)}
+	req := queryproto.Request{SQL: text, MaxRows: cmp.Or(maxRows, MaxRows), Deleted: tables.Description}
 	return e.admit(ctx, snap, caller, func(ctx context.Context, files []*os.File) (*Result, error) {
 		if caller.UID == 0 {
 			req.Op, req.Volumes = queryproto.OpQuery, snap.Volumes
-			return e.run(ctx, req, files)
+			return e.run(ctx, req, slices.Concat(files, tables.Files))
 		}
 		exported, err := e.export(ctx, files, caller, snap.Volumes)
 		defer closeAll(exported)
@@ -98,7 +105,7 @@ func (e *Engine) SQL(ctx context.Context, snap *index.Snapshot, caller cfs.Cred,
 			return nil, err
 		}
 		req.Op, req.Caller = queryproto.OpQueryExport, caller
-		return e.run(ctx, req, exported)
+		return e.run(ctx, req, slices.Concat(exported, tables.Files))
 	})
 }
 

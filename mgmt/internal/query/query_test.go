@@ -249,7 +249,7 @@ func TestReports(t *testing.T) {
 		}},
 		{root, Report{Name: "largest", Limit: 2}, []string{`"/bob/secret-link" 1000 1000 70002` + epoch, `"/bob/secret-b" 200 200 70002` + epoch}},
 		{alice, Report{Name: "largest", Limit: 2}, []string{`"/alice/link1" 1000 1000 70002` + epoch, `"/alice/a.TXT" 100 100 70001` + epoch}},
-		{alice, Report{Name: "cold", Path: "/search-only"}, []string{`"/search-only/inner/i" 4 4 0` + epoch + epoch}},
+		{alice, Report{Name: "cold", Path: "/search-only"}, []string{`"/search-only/inner/i" 4 4 0` + epoch + epoch + " false"}},
 		{alice, Report{Name: "cold", Path: "/acl"}, nil},
 		{root, Report{Name: "children", Path: "/bob"}, []string{
 			`"secret-link" "/bob/secret-link" "file" 1 0 1000 1000`, `"secret-b" "/bob/secret-b" "file" 1 0 200 200`,

@@ -46,8 +46,13 @@ func (w *worker) query() error {
 	if err := w.db.Exec(fmt.Sprintf(filesView, withoutPaths)); err != nil {
 		return err
 	}
+	if err := w.defineDeleted(); err != nil {
+		return err
+	}
 	columns, err := w.describe()
-	if err != nil {
+	if err != nil && missingDeletedView.MatchString(err.Error()) {
+		return cfs.Errorf("", cfs.Access, "permission denied: only administrators can see the records of removals")
+	} else if err != nil {
 		return cfs.E("", cfs.Invalid, err)
 	}
 	if err := w.out.Columns(columns); err != nil {

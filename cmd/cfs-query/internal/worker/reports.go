@@ -51,6 +51,8 @@ func (w *worker) header(names string) error {
 		switch name {
 		case "name", "path", "type":
 			typeName = "VARCHAR"
+		case "changed":
+			typeName = "BOOLEAN"
 		case "atime", "mtime":
 			typeName = "TIMESTAMP WITH TIME ZONE"
 		}
@@ -83,10 +85,12 @@ func (w *worker) report() error {
 	case queryproto.Children:
 		return w.children(tree, top)
 	case queryproto.Largest:
-		return w.largest(tree, "true", "mtime")
+		return w.largest(tree, "true", timeColumn("mtime"))
 	case queryproto.Cold:
 		before := time.Now().Add(-r.Age).UTC().Format(time.RFC3339Nano)
-		return w.largest(tree, fmt.Sprintf("internal.utc(greatest(atime, mtime)) < '%s'", before), "atime", "mtime")
+		// A file that was just unpacked or moved has old times, and its owner may well need it.
+		changed := column{"changed", fmt.Sprintf("internal.utc(greatest(ctime, btime)) >= '%s'", before), func(text string) json.RawMessage { return json.RawMessage(text) }}
+		return w.largest(tree, fmt.Sprintf("internal.utc(greatest(atime, mtime)) < '%s'", before), timeColumn("atime"), timeColumn("mtime"), changed)
 	}
 	return fmt.Errorf("unknown report %q", r.Name)
 }
@@ -102,23 +106,37 @@ func (w *worker) topUsers(source string) error {
 	})
 }
 
-// largest lists the largest regular files that meet an SQL condition, with the given times.
-func (w *worker) largest(tree *dirtree.Tree, condition string, times ...string) error {
-	if err := w.header("path size allocated uid " + strings.Join(times, " ")); err != nil {
+// column is a further column of a list of files. encode gets its value as text.
+type column struct {
+	name, sql string
+	encode    func(string) json.RawMessage
+}
+
+func timeColumn(name string) column {
+	return column{name, "internal.utc(" + name + ")", encodeTimestamp}
+}
+
+// largest lists the largest regular files that meet an SQL condition.
+func (w *worker) largest(tree *dirtree.Tree, condition string, further ...column) error {
+	var names, selected string
+	for _, c := range further {
+		names, selected = names+" "+c.name, selected+", ("+c.sql+")::VARCHAR"
+	}
+	if err := w.header("path size allocated uid" + names); err != nil {
 		return err
 	}
 	nodes := nodesByIno(tree, tree.Root())
 	sql := fmt.Sprintf(`
-		SELECT dir, name, size::UBIGINT, allocated::UBIGINT, uid::UBIGINT, internal.utc(%s)::VARCHAR
+		SELECT dir, name, size::UBIGINT, allocated::UBIGINT, uid::UBIGINT%s
 		FROM (FROM internal.visible WHERE type = 'file' AND link = 0 AND %s ORDER BY size DESC, ino LIMIT %d)`,
-		strings.Join(times, ")::VARCHAR, internal.utc("), condition, w.Report.Limit)
+		selected, condition, w.Report.Limit)
 	return w.db.Query(sql, func(row []driver.Value) error {
 		values := []json.RawMessage{encodeText(nodes[row[0].(uint64)].Join(row[1].(string)))}
 		for _, n := range row[2:5] {
 			values = append(values, encodeUint(n.(uint64)))
 		}
-		for _, t := range row[5:] {
-			values = append(values, encodeTimestamp(t.(string)))
+		for i, c := range further {
+			values = append(values, c.encode(row[5+i].(string)))
 		}
 		return w.out.Row(values...)
 	})

@@ -21,6 +21,9 @@ const macros = `
 // defineEntries creates the view internal.entries.
 func (w *worker) defineEntries() error {
 	indexFiles := w.Files
+	if w.Deleted != nil {
+		indexFiles -= w.Deleted.Files
+	}
 	switch w.Op {
 	case queryproto.OpQueryExport:
 		return w.db.Exec("CREATE VIEW internal.entries AS FROM read_parquet(" + fileList(0, 1) + ")")

@@ -10,6 +10,7 @@ import {
   Server,
   SquareTerminal,
   SunMoon,
+  Trash2,
   Users,
 } from "lucide-react";
 import { useEffect, useRef, useState } from "react";
@@ -24,6 +25,7 @@ import { href, useRoute } from "./lib/route";
 import { toggleTheme } from "./lib/theme";
 import { CapacityPage } from "./pages/Capacity";
 import { ClientsPage } from "./pages/Clients";
+import { DeletedPage } from "./pages/Deleted";
 import { EventsPage } from "./pages/Events";
 import { HealthPage } from "./pages/Health";
 import { NodesPage } from "./pages/Nodes";
@@ -40,6 +42,7 @@ const pages = [
   { path: "clients", title: "Clients", Icon: Monitor, Page: ClientsPage },
   { path: "capacity", title: "Capacity", Icon: LayoutDashboard, Page: CapacityPage },
   { path: "volumes", title: "Volumes", Icon: Layers, Page: VolumesPage },
+  { path: "deleted", title: "Deleted files", Icon: Trash2, Page: DeletedPage },
   { path: "teams", title: "Teams", Icon: Users, Page: TeamsPage },
   { path: "replication", title: "Replication", Icon: ArrowLeftRight, Page: ReplicationPage },
   { path: "events", title: "Events", Icon: History, Page: EventsPage },

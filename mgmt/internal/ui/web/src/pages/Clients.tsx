@@ -1,4 +1,4 @@
-import { Monitor, Users } from "lucide-react";
+import { Boxes, Monitor, Users } from "lucide-react";
 
 import { useGet, useStatus } from "../api/client";
 import type { Activity, Rates, Status } from "../api/types";
@@ -6,7 +6,7 @@ import { Badge, Notice } from "../components/Indicators";
 import { Card, PageHeader } from "../components/Layout";
 import { Name } from "../components/Name";
 import { Empty, Failure, Loading, NoLeader } from "../components/States";
-import { numberColumn, Table } from "../components/Table";
+import { numberColumn, Table, type Column } from "../components/Table";
 import { ago, byteRate, count, plural } from "../lib/format";
 
 /** The ID under which a client reports the users that it does not count separately. */
@@ -23,6 +23,15 @@ const rateColumns = [
   numberColumn<Measured>("Read", (row) => row.rates?.read_bytes_per_second, byteRate, "12%"),
   numberColumn<Measured>("Write", (row) => row.rates?.write_bytes_per_second, byteRate, "12%"),
 ];
+
+const clientsColumn: Column<{ clients: string[] }> = {
+  title: "Clients",
+  layout: "wrap",
+  value: ({ clients }) => clients.join(" "),
+  cell: ({ clients }) => (
+    <Name>{clients.length > 3 ? plural(clients.length, "client") : clients.join(", ")}</Name>
+  ),
+};
 
 function busiestFirst<Row extends Measured>(rows: Row[]): Row[] {
   return rows.toSorted((a, b) => (b.rates?.ops_per_second ?? -1) - (a.rates?.ops_per_second ?? -1));
@@ -61,7 +70,7 @@ export function ClientsPage() {
   );
 }
 
-function Connected({ activity: { clients, users, seconds } }: { activity: Activity }) {
+function Connected({ activity: { clients, jobs, users, seconds } }: { activity: Activity }) {
   const unmeasured = clients.filter(({ rates }) => !rates).length;
   return (
     <>
@@ -91,6 +100,26 @@ function Connected({ activity: { clients, users, seconds } }: { activity: Activi
           ]}
         />
       </Card>
+      <Card title="Active jobs">
+        <Table<Activity["jobs"][number]>
+          label="Active jobs"
+          rows={busiestFirst(jobs)}
+          rowKey={(j) => j.job}
+          pageSize={20}
+          empty={<Empty icon={Boxes} title="No job is active" />}
+          columns={[
+            { title: "Job", layout: "wrap", cell: (j) => <Name>{j.job}</Name> },
+            { title: "User", cell: (j) => (j.uid === otherUsers ? "several" : `uid ${j.uid}`) },
+            clientsColumn,
+            numberColumn(
+              "Threads waiting",
+              (j) => j.waiting,
+              (n) => n.toFixed(2),
+            ),
+            ...rateColumns,
+          ]}
+        />
+      </Card>
       <Card title="Active users">
         {unmeasured > 0 && (
           <Notice tone="info">
@@ -98,7 +127,7 @@ function Connected({ activity: { clients, users, seconds } }: { activity: Activi
             none.
           </Notice>
         )}
-        <Table
+        <Table<Activity["users"][number]>
           label="Active users"
           rows={busiestFirst(users)}
           rowKey={(u) => u.uid}
@@ -106,16 +135,7 @@ function Connected({ activity: { clients, users, seconds } }: { activity: Activi
           empty={<Empty icon={Users} title="No activity is reported" />}
           columns={[
             { title: "User", cell: (u) => (u.uid === otherUsers ? "all others" : `uid ${u.uid}`) },
-            {
-              title: "Clients",
-              layout: "wrap",
-              value: (u) => u.clients.join(" "),
-              cell: ({ clients }) => (
-                <Name>
-                  {clients.length > 3 ? plural(clients.length, "client") : clients.join(", ")}
-                </Name>
-              ),
-            },
+            clientsColumn,
             ...rateColumns,
           ]}
         />

@@ -8,7 +8,7 @@ import { Card } from "../components/Layout";
 import { Name } from "../components/Name";
 import { Empty, Loaded } from "../components/States";
 import { noValue, numberColumn, Table } from "../components/Table";
-import { bytes, dateTime, duration } from "../lib/format";
+import { bytes, count, dateTime, duration } from "../lib/format";
 import { parseInterval } from "../lib/parse";
 
 export function Snapshots() {
@@ -36,6 +36,7 @@ export function Snapshots() {
               },
               { title: "Created", cell: (s) => dateTime(s.created) },
               numberColumn("Held", (s) => s.held_bytes, bytes),
+              numberColumn("Mounts", (s) => s.mounts.count, count),
               {
                 title: "Actions",
                 unsorted: true,
@@ -64,7 +65,7 @@ function CreateSnapshot() {
   );
 }
 
-function DeleteSnapshot({ snapshot: { path, name } }: { snapshot: Snapshot }) {
+function DeleteSnapshot({ snapshot: { path, name, mounts } }: { snapshot: Snapshot }) {
   async function run() {
     await post("snapshots/delete", { path, name });
     return `Deleted snapshot ${name} of ${path}.`;
@@ -72,6 +73,11 @@ function DeleteSnapshot({ snapshot: { path, name } }: { snapshot: Snapshot }) {
   return (
     <Action label="Delete" title={`Delete snapshot ${name} of ${path}`} destructive run={run}>
       <p>The file versions that only this snapshot holds are lost. This cannot be undone.</p>
+      {mounts.count > 0 && (
+        <p>
+          Reads will fail on its mounts, such as <Name>{mounts.clients.join(", ")}</Name>.
+        </p>
+      )}
     </Action>
   );
 }

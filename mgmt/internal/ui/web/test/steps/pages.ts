@@ -69,7 +69,25 @@ export async function clients(d: Dashboard) {
     .getByText(/^[1-9].*B\/s$/)
     .first()
     .waitFor();
+  await d.row("Active jobs", "unit:<img src=x onerror=alert(1)>.scope", "uid 1000").waitFor();
   await d.capture("clients");
+}
+
+export async function deletedFiles(d: Dashboard) {
+  await d.open("Deleted files");
+  await d.page.getByLabel("At or below").fill("/names");
+  await d.page.keyboard.press("Enter");
+  await eventually(async () => {
+    await d.button("Refresh").click();
+    for (const name of hostileNames) {
+      await d
+        .row("Deleted files", "removed", `/names/${name}/file`, "uid 0")
+        .getByText("cfs admin snapshot restore cfs:/names before")
+        .waitFor({ timeout: 1000 });
+    }
+  });
+  await d.see("recording had not begun");
+  await d.capture("deleted");
 }
 
 export async function events(d: Dashboard) {

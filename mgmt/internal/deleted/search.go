@@ -1,0 +1,210 @@
+package deleted
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/mgmt/internal/index"
+	"github.com/claudefs/claudefs/mgmt/internal/parquetfile"
+)
+
+// lagGap is the lag from which the latest changes count as a gap.
+const lagGap = time.Minute
+
+// Record is a removal, replacement or rename.
+type Record struct {
+	Time     time.Time `json:"time"`
+	Event    string    `json:"event" enum:"removed,replaced,renamed"`
+	Path     string    `json:"path"`
+	NewPath  string    `json:"new_path" doc:"Of a renamed file."`
+	Type     string    `json:"type" doc:"As in the view files. Empty if it is unknown."`
+	UID      *uint32   `json:"uid" doc:"The user who made the change. Null if that was at the other site."`
+	Client   string    `json:"client"`
+	Snapshot string    `json:"snapshot" doc:"The newest earlier snapshot that has the file, as PATH/.snapshots/NAME. Empty if there is none."`
+	Restore  string    `json:"restore" doc:"The command that restores the file from it."`
+}
+
+// Result is the answer to a search.
+type Result struct {
+	Records []Record `json:"records" doc:"The newest first."`
+	More    bool     `json:"more" doc:"The limit has cut off older records."`
+	Gaps    []Gap    `json:"gaps"`
+}
+
+// view is one version of a Log. Its files stay readable when the Log removes them.
+type view struct {
+	files []*os.File // oldest first
+	gaps  []Gap
+}
+
+// open returns the records since a time. Some older ones may be among them.
+func (l *Log) open(since time.Time) (*view, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	m, v := l.m.clone(), &view{}
+	for _, s := range m.Segments {
+		if s.Last.Before(since) {
+			continue
+		}
+		switch f, err := os.Open(l.path(s.Name)); {
+		case errors.Is(err, os.ErrNotExist):
+			m.addGap(s.First, s.Last, "a file with records is missing")
+		case err != nil:
+			closeAll(v.files)
+			return nil, err
+		default:
+			v.files = append(v.files, f)
+		}
+	}
+	if time.Since(m.Complete) > lagGap {
+		m.addGap(m.Complete, time.Now(), "cfs mgmt has not read these changes yet")
+	}
+	for _, g := range m.Gaps {
+		if g.From.Before(since) {
+			g.From = since.UTC()
+		}
+		if !g.To.Before(since) {
+			v.gaps = append(v.gaps, g)
+		}
+	}
+	return v, nil
+}
+
+func closeAll(files []*os.File) {
+	for _, f := range files {
+		_ = f.Close() // They were only read.
+	}
+}
+
+// Search returns the newest records at or below a path within an age, and the renames of the
+// directories above it. It asks the cluster which snapshots have the files.
+func (l *Log) Search(ctx context.Context, cluster *admin.Client, name string, age time.Duration, limit int) (*Result, error) {
+	if !path.IsAbs(name) {
+		return nil, cfs.Errorf("", cfs.Invalid, "invalid path %q: want an absolute path in the cluster", name)
+	}
+	since := time.Now().Add(-min(age, Retention))
+	v, err := l.open(since)
+	if err != nil {
+		return nil, err
+	}
+	defer closeAll(v.files)
+	rows, err := v.search(ctx, filter{index.Text(path.Clean(name)), since.UnixNano()}, limit+1)
+	if err != nil {
+		return nil, err
+	}
+	result := &Result{More: len(rows) > limit, Gaps: v.gaps}
+	rows = rows[:min(len(rows), limit)]
+	for _, r := range rows {
+		result.Records = append(result.Records, Record{
+			Time: time.Unix(0, r.Time).UTC(), Event: r.Event, Path: r.Path, NewPath: r.NewPath, Type: r.Type, UID: r.UID, Client: r.Client,
+		})
+	}
+	return result, addSnapshots(ctx, cluster, rows, result.Records)
+}
+
+// search returns the newest rows that match, the newest first.
+func (v *view) search(ctx context.Context, f filter, limit int) (found []row, _ error) {
+	for _, file := range slices.Backward(v.files) {
+		if len(found) == limit {
+			break
+		}
+		rows, err := searchSegment(ctx, file, f, limit-len(found))
+		if err != nil {
+			return nil, fmt.Errorf("read the records of removals: %w", err)
+		}
+		slices.Reverse(rows)
+		found = append(found, rows...)
+	}
+	return found, nil
+}
+
+// key has the columns that a search needs of every row.
+type key struct {
+	Time    int64  `parquet:"time,timestamp(nanosecond:local)"`
+	Path    string `parquet:"path"`
+	NewPath string `parquet:"new_path"`
+}
+
+type filter struct {
+	path    string
+	sinceNS int64
+}
+
+func (f filter) matches(k key) bool {
+	return k.Time >= f.sinceNS && (isBelow(k.Path, f.path) || k.NewPath != "" && (isBelow(k.NewPath, f.path) || isBelow(f.path, k.Path)))
+}
+
+// isBelow reports whether a clean absolute path is dir or lies inside it.
+func isBelow(name, dir string) bool {
+	rest, ok := strings.CutPrefix(name, dir)
+	return ok && (rest == "" || rest[0] == '/' || dir == "/")
+}
+
+// searchSegment returns the last rows of a file that match, in order.
+func searchSegment(ctx context.Context, file *os.File, f filter, limit int) (found []row, _ error) {
+	var wanted []int64
+	n := int64(0)
+	for k, err := range readRows[key](file, 0) {
+		if err == nil && n%parquetfile.BatchRows == 0 {
+			err = ctx.Err()
+		}
+		if err != nil {
+			return nil, err
+		}
+		if f.matches(k) {
+			wanted = append(wanted, n)
+		}
+		n++
+	}
+	if wanted = wanted[max(len(wanted)-limit, 0):]; len(wanted) == 0 {
+		return nil, nil
+	}
+	n = wanted[0]
+	for r, err := range readRows[row](file, n) {
+		if err != nil {
+			return nil, err
+		}
+		if n == wanted[len(found)] {
+			found = append(found, r)
+		}
+		n++
+		if len(found) == len(wanted) {
+			break
+		}
+	}
+	return found, nil
+}
+
+// readRows yields the rows of a file, after the first few.
+func readRows[Row any](file *os.File, skip int64) iter.Seq2[Row, error] {
+	return func(yield func(Row, error) bool) {
+		reader, err := parquetfile.NewReader[Row](file)
+		if err == nil {
+			defer reader.Close()
+		}
+		for err == nil {
+			batch := make([]Row, parquetfile.BatchRows) // The consumer may still hold earlier rows.
+			var n int
+			n, err = reader.Read(batch)
+			for _, r := range batch[:n] {
+				skip--
+				if skip < 0 && !yield(r, nil) {
+					return
+				}
+			}
+		}
+		if err != io.EOF {
+			yield(*new(Row), err)
+		}
+	}
+}
