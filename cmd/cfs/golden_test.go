@@ -100,7 +100,9 @@ func TestGolden(t *testing.T) {
 
 			"admin scan":             admincmd.ScanLine{},
 			"admin snapshot create":  admincmd.ListedSnapshot{},
-			"admin snapshot delete":  admin.Snapshot{},
+			"admin snapshot delete":  admincmd.DeletedSnapshot{},
+			"admin volume purge":     admin.PurgeResult{},
+			"stats":                  jobStats{},
 			"admin snapshot list":    object{"snapshots": []admincmd.ListedSnapshot{}},
 			"admin snapshot restore": admincmd.RestoredSnapshot{},
 			"admin snapshot schedule, admin snapshot schedule list":      object{"schedules": []admin.Schedule{}},

@@ -83,6 +83,8 @@ To open the dashboard, run "cfs mgmt login" on the same machine.`,
 	fl.StringVar(&c.KeyFile, "https-key", "", "PEM `FILE` with the key of --https-cert")
 	fl.StringVar(&c.StateDir, "state-dir", identity.DefaultRoot+"/mgmt-state", "directory for the index, the tokens and the audit log")
 	fl.DurationVar(&c.Rescan, "rescan", 24*time.Hour, "time between full scans, which refresh the access times in the index; 0 for none")
+	c.DeletedBytes = mgmt.DefaultDeletedBytes
+	fl.Var((*units.Bytes)(&c.DeletedBytes), "deleted-size", "disk space for the records of removals and renames, which are kept for 30 days")
 	fl.StringVar(&c.Query.Program, "query-program", "", "path of cfs-query (default: in the directory of cfs, or in PATH)")
 	fl.DurationVar(&c.Query.Timeout, "query-timeout", mgmt.DefaultQueryTimeout, "time limit of one query")
 	fl.Var((*units.Bytes)(&c.Query.MemoryBytes), "query-memory", "memory limit of one query")
@@ -110,6 +112,8 @@ func (f *mgmtFlags) run(cmd *cobra.Command) error {
 		return cli.Usage("--query-memory", "want at least %v", units.Bytes(minQueryMemoryBytes))
 	case f.config.Query.Concurrency <= 0:
 		return cli.Usage("--query-concurrency", "want a positive number")
+	case f.config.DeletedBytes == 0:
+		return cli.Usage("--deleted-size", "want a positive size")
 	case f.config.Rescan < 0:
 		return cli.Usage("--rescan", "want a positive duration, or 0")
 	case f.config.Rescan == 0:

@@ -34,7 +34,13 @@ size, allocated, uid, gid, mode, atime, mtime, ctime, btime, volume, parent, dep
 ino, nlink, link, name_bytes, mtime_ns and ctime_ns. Add "WHERE link = 0" to count a hard-linked
 file once.
 
+Administrators also have the views "deleted" and "deleted_gaps"; see "cfs query deleted".
+
 The machine of "cfs mgmt" needs the program cfs-query, from the package claudefs-query.`
+
+const coldCaveat = `Reads are not recorded in snapshots, on noatime or read-only mounts, at the other site, or
+from the caches of older clients. The index has access times as of its last scan, by default daily.
+"cfs admin volume purge" checks all that before it deletes.`
 
 const queryExamples = `  cfs query top-dirs /projects --depth 1
   cfs query "SELECT extension, sum(size) FROM files WHERE link = 0 GROUP BY ALL" --format csv`
@@ -72,7 +78,9 @@ func newQueryCmd() *cobra.Command {
 	dirs.Flags().IntVar(&r.Depth, "depth", 0, "show only directories up to this many levels below PATH (default: all)")
 	cold := f.reportCommand(queryproto.Cold, "show the largest files that have not been read or written for a long time", &r)
 	cold.Flags().DurationVar(&r.Age, "age", 0, "least time since the last read or write, such as 30d (default 90d)")
-	cmd.AddCommand(dirs, cold,
+	cold.Long += "\n\nCHANGED marks a file whose change or birth time is newer, such as one that was just unpacked.\n\n" + coldCaveat
+	cold.PostRun = func(c *cobra.Command, _ []string) { fmt.Fprintln(c.ErrOrStderr(), "note: "+coldCaveat) }
+	cmd.AddCommand(dirs, cold, f.deletedCommand(),
 		f.reportCommand(queryproto.TopUsers, "show the users whose files use the most space", &r),
 		f.reportCommand(queryproto.Largest, "show the largest files", &r))
 	return cmd
@@ -118,7 +126,7 @@ func readSQL(arg string, stdin io.Reader) (string, error) {
 		return strings.TrimPrefix(string(text), "\ufeff"), err
 	}
 	if !strings.ContainsAny(arg, " \t\n('") {
-		return "", cli.Usage("SQL", "%q is neither a SELECT statement nor one of the reports cold, largest, top-dirs and top-users", arg)
+		return "", cli.Usage("SQL", "%q is neither a SELECT statement nor one of the reports cold, deleted, largest, top-dirs and top-users", arg)
 	}
 	return arg, nil
 }

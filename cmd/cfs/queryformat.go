@@ -90,7 +90,7 @@ func reportCell(column, text string) string {
 		if n, err := strconv.ParseUint(text, 10, 64); err == nil {
 			return units.Format(n)
 		}
-	case "atime", "mtime":
+	case "atime", "mtime", "time":
 		if t, err := time.Parse(time.RFC3339, text); err == nil {
 			return t.Format(time.RFC3339)
 		}

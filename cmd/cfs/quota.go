@@ -74,8 +74,8 @@ func quotaOwners(ctx context.Context, user, group string) (owners []cfs.OwnerQuo
 	return owners, err
 }
 
-// readQuotas returns a line for each owner if the volume counts them, and one for the volume.
-func readQuotas(path string, owners []cfs.OwnerQuota) (lines []quotaLine, _ error) {
+// openMountDir opens a directory in a mount, or the directory of a file.
+func openMountDir(path string) (*os.File, error) {
 	if info, err := os.Stat(path); err == nil && !info.IsDir() {
 		path = filepath.Dir(path)
 	}
@@ -83,10 +83,20 @@ func readQuotas(path string, owners []cfs.OwnerQuota) (lines []quotaLine, _ erro
 	if err != nil {
 		return nil, err
 	}
-	defer dir.Close()
 	if _, err := mountctl.ReadInfo(dir); err != nil {
+		dir.Close()
 		return nil, cfs.Errorf("", cfs.Invalid, "%q is not in a ClaudeFS mount", path)
 	}
+	return dir, nil
+}
+
+// readQuotas returns a line for each owner if the volume counts them, and one for the volume.
+func readQuotas(path string, owners []cfs.OwnerQuota) (lines []quotaLine, _ error) {
+	dir, err := openMountDir(path)
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
 	var q mountctl.Quota
 	for _, o := range owners {
 		switch q, err = mountctl.ReadQuota(dir, o.Kind, o.ID); {

@@ -26,6 +26,7 @@ func TestGoldenNumbers(t *testing.T) {
 	items := messageFields(wirepb.File_wire_wirepb_wire_proto.Messages())
 	items = append(items, messageFields(wirepb.File_wire_wirepb_replication_proto.Messages())...)
 	items = append(items, messageFields(wirepb.File_wire_wirepb_monitor_proto.Messages())...)
+	items = append(items, messageFields(wirepb.File_wire_wirepb_use_proto.Messages())...)
 	for _, pkg := range publicPackages(t, "./cfs", "./wire") {
 		for _, name := range pkg.Scope().Names() {
 			c, ok := pkg.Scope().Lookup(name).(*types.Const)

@@ -35,6 +35,7 @@ var ownScopeOnly = []string{
 	"admin.fsck.wait", "admin.fsck.checkpoint", "admin.scrub.device", "server.token",
 	"accept-clock", "admin.replication.status.wait", "backup.restore.overwrite", "backup.restore.to",
 	"backup.restore.lost", "backup.restore.changed", "admin.token.create.service",
+	"admin.volume.purge.delete", "admin.volume.purge.accept", "admin.volume.purge.older-than", "stats.job", "stats.interval", "stats.count",
 	"admin.replication.pair.token", "admin.replication.pair.read-only", "admin.replication.pair.replace",
 }
 

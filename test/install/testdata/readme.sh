@@ -57,7 +57,7 @@ mount -t tmpfs tmpfs "$repo"
 bash -c 'source /usr/share/bash-completion/completions/cfs && complete -p cfs'
 cfs __complete server j | grep '^join'
 if command -v systemd-analyze; then
-  [[ -z $(systemd-analyze verify --man=no claudefs-server.service claudefs-nfs.service claudefs-s3.service claudefs-conduit.service claudefs-mgmt.service claudefs-backup.service claudefs-backup.timer claudefs-dev-watch.service claudefs-mount@mnt-cfs.service 2>&1 | sed -n /claudefs/p) ]]
+  [[ -z $(systemd-analyze verify --man=no claudefs-server.service claudefs-nfs.service claudefs-s3.service claudefs-conduit.service claudefs-mgmt.service claudefs-backup.service claudefs-backup.timer claudefs-purge@scratch.service claudefs-purge@scratch.timer claudefs-dev-watch.service claudefs-mount@mnt-cfs.service 2>&1 | sed -n /claudefs/p) ]]
 fi
 # Every key in the packaged configuration files is valid.
 mkdir /var/tmp/etc

@@ -94,7 +94,7 @@ func (r *adminRun) restoreSnapshot(job treecopy.Job, flags settingsFlags) error 
 	job.Failed = func(err error) { failed = append(failed, err.Error()) }
 	result, copyErr := treecopy.Run(r.ctx, client.Config{
 		Servers: r.config.Servers, TLS: r.config.TLS, Network: r.config.Network,
-		Name: "cfs admin snapshot restore", NoAtime: true, Logger: slog.New(slog.DiscardHandler),
+		Name: "cfs admin snapshot restore", NoAtime: true, Housekeeping: true, Logger: slog.New(slog.DiscardHandler),
 	}, job)
 	if copyErr != nil && result.Failed == 0 {
 		return copyErr

@@ -38,8 +38,8 @@ func (f *adminFlags) topCommand() *cobra.Command {
 	})
 	cmd.Flags().DurationVar(&interval, "interval", 2*time.Second, "length of each sample")
 	cmd.Flags().IntVar(&rounds, "count", 0, "number of samples (default: until interrupted on a terminal, otherwise 1)")
-	cmd.Flags().StringVar(&by, "by", "", "show the rates of each client or user instead")
-	cmd.Flags().StringVar(&order, "sort", "", "with --by, the rate to sort by: ops (default), read or write")
+	cmd.Flags().StringVar(&by, "by", "", "show the rates of each client, user or job instead")
+	cmd.Flags().StringVar(&order, "sort", "", "with --by, the rate to sort by: ops (default), read, write or, for jobs, waiting")
 	return cmd
 }
 

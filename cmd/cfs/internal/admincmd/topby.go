@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"os/user"
 	"slices"
 	"time"
 
@@ -26,19 +25,26 @@ var rateKeys = map[string]func(*admin.Rates) float64{
 // topBy runs "cfs admin top --by".
 func topBy(r *adminRun, by, order string, interval time.Duration, rounds int) error {
 	key := rateKeys[cmp.Or(order, "ops")]
+	jobKey := func(j *admin.JobLoad) float64 { return key(&j.Rates) }
+	if by == "job" && order == "waiting" {
+		key, jobKey = rateKeys["ops"], func(j *admin.JobLoad) float64 { return j.Waiting }
+	}
+	samples := activities(r, interval, key, jobKey)
 	switch {
 	case key == nil:
-		return cli.Usage("--sort", "want ops, read or write")
+		return cli.Usage("--sort", "want ops, read or write, or waiting with --by job")
 	case by == "client":
-		return showSamples(r, rounds, activities(r, interval, key), printClients)
+		return showSamples(r, rounds, samples, printClients)
 	case by == "user":
-		return showSamples(r, rounds, activities(r, interval, key), printUsers)
+		return showSamples(r, rounds, samples, printUsers)
+	case by == "job":
+		return showSamples(r, rounds, samples, printJobLoads)
 	}
-	return cli.Usage("--by", "want client or user")
+	return cli.Usage("--by", "want client, user or job")
 }
 
-// activities yields the activity after each interval, in descending order of key.
-func activities(r *adminRun, interval time.Duration, key func(*admin.Rates) float64) iter.Seq2[*admin.Activity, error] {
+// activities yields the activity after each interval, in descending order of the keys.
+func activities(r *adminRun, interval time.Duration, key func(*admin.Rates) float64, jobKey func(*admin.JobLoad) float64) iter.Seq2[*admin.Activity, error] {
 	rank := func(rates *admin.Rates) float64 {
 		if rates == nil {
 			return -1
@@ -51,6 +57,7 @@ func activities(r *adminRun, interval time.Duration, key func(*admin.Rates) floa
 			if err == nil {
 				slices.SortStableFunc(a.Clients, func(a, b admin.ClientLoad) int { return cmp.Compare(rank(b.Rates), rank(a.Rates)) })
 				slices.SortStableFunc(a.Users, func(a, b admin.UserLoad) int { return cmp.Compare(key(&b.Rates), key(&a.Rates)) })
+				slices.SortStableFunc(a.Jobs, func(a, b admin.JobLoad) int { return cmp.Compare(jobKey(&b), jobKey(&a)) })
 			}
 			if !yield(a, err) {
 				return
@@ -79,18 +86,36 @@ func printClients(w io.Writer, a *admin.Activity) error {
 func printUsers(w io.Writer, a *admin.Activity) error {
 	t := cli.NewTable(w, "UID", "USER", "OPS/S", "READ/S", "WRITE/S", "CLIENTS")
 	for _, u := range a.Users {
-		uid, name := fmt.Sprint(u.UID), "-"
-		if u.UID == admin.OtherUsers {
-			uid = "others"
-		} else if account, err := user.LookupId(uid); err == nil {
-			name = account.Username
-		}
+		uid, name := userCells(u.UID, "others")
 		ops, read, write := activityCells(&u.Rates)
 		t.Row(uid, name, ops, read, write, u.Clients[0]+also(len(u.Clients)-1, "more"))
 	}
+	return printUnreported(w, t, a, "users")
+}
+
+func printJobLoads(w io.Writer, a *admin.Activity) error {
+	t := cli.NewTable(w, "JOB", "UID", "USER", "OPS/S", "READ/S", "WRITE/S", "WAITING", "CLIENTS")
+	for _, j := range a.Jobs {
+		uid, name := userCells(j.UID, "several")
+		ops, read, write := activityCells(&j.Rates)
+		t.Row(j.Job, uid, name, ops, read, write, fmt.Sprintf("%.2f", j.Waiting), j.Clients[0]+also(len(j.Clients)-1, "more"))
+	}
+	return printUnreported(w, t, a, "jobs")
+}
+
+// userCells returns a user's ID and name. other replaces admin.OtherUsers.
+func userCells(uid uint32, other string) (id, name string) {
+	if uid == admin.OtherUsers {
+		return other, "-"
+	}
+	return fmt.Sprint(uid), userName(uid)
+}
+
+// printUnreported prints a table of users or jobs, and counts the clients that it lacks.
+func printUnreported(w io.Writer, t *cli.Table, a *admin.Activity, what string) error {
 	missing := slices.DeleteFunc(slices.Clone(a.Clients), func(c admin.ClientLoad) bool { return c.Rates != nil })
 	if err := t.Flush(); err != nil || len(missing) == 0 {
 		return err
 	}
-	return cli.PrintLines(w, fmt.Sprintf("The users of %s are unknown: see --by client.", units.Count(len(missing), "client")))
+	return cli.PrintLines(w, fmt.Sprintf("The %s of %s are unknown: see --by client.", what, units.Count(len(missing), "client")))
 }

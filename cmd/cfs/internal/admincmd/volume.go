@@ -130,7 +130,7 @@ func (f *adminFlags) volumeCommand() *cobra.Command {
 		c.Flags().BoolVar(&noWait, "no-wait", false, "return while existing files are still being converted")
 	}
 	cmd := &cobra.Command{Use: "volume", Short: "manage volumes and their quotas"}
-	cmd.AddCommand(create, f.listCommand("show the usage of all volumes, or of those at and below PATH", listVolumes), set, remove)
+	cmd.AddCommand(create, f.listCommand("show the usage of all volumes, or of those at and below PATH", listVolumes), set, remove, f.purgeCommand())
 	return cmd
 }
 

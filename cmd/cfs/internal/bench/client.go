@@ -54,7 +54,7 @@ func writeAndRead(ctx context.Context, cfg Config, write, read *Row) (err error)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*cfg.Step+clientGrace)
 	defer cancel()
-	cfg.Client.NoAtime = true
+	cfg.Client.NoAtime, cfg.Client.Housekeeping = true, true
 	c, err := client.New(ctx, cfg.Client)
 	if err != nil {
 		return err

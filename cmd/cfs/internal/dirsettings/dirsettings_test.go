@@ -21,7 +21,7 @@ func TestRestoreAddsOnlyWhatIsMissing(t *testing.T) {
 		a := cluster.Admin
 		saved := Settings{
 			Volumes:   []volume{{Path: "."}, {Path: "home", QuotaInodes: 100}},
-			Schedules: []schedule{{"home", "daily", 24 * time.Hour, 3}},
+			Schedules: []schedule{{"home", "daily", 24 * time.Hour, 3, 48 * time.Hour}},
 			Owners:    []ownerQuota{{volume{"home", cfs.NoLimit, 0, false, false}, cfs.OwnerUser, 7}, {volume{"home", 1, 2, false, false}, cfs.OwnerGroup, cfs.DefaultOwner}},
 			Grants:    []grant{{"team", []Escaped{"home"}, []Escaped{"."}, admin.RateLimit{Ops: 50}}},
 		}

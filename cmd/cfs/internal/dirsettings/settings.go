@@ -33,10 +33,11 @@ type volume struct {
 }
 
 type schedule struct {
-	Path  Escaped       `json:"path"`
-	Name  Escaped       `json:"name"`
-	Every time.Duration `json:"every_ns"`
-	Keep  int           `json:"keep"`
+	Path         Escaped       `json:"path"`
+	Name         Escaped       `json:"name"`
+	Every        time.Duration `json:"every_ns"`
+	Keep         int           `json:"keep"`
+	MountedLimit time.Duration `json:"mounted_limit_ns,omitempty"`
 }
 
 // Read returns the present settings of a directory.
@@ -58,7 +59,7 @@ func Read(ctx context.Context, a *admin.Client, dir string) (*Settings, error) {
 	}
 	for _, c := range schedules {
 		if rel, ok := Relative(dir, c.Path); ok {
-			s.Schedules = append(s.Schedules, schedule{rel, Escaped(c.Name), c.Every, c.Keep})
+			s.Schedules = append(s.Schedules, schedule{rel, Escaped(c.Name), c.Every, c.Keep, c.MountedLimit})
 		}
 	}
 	if err := s.saveTenants(ctx, a, dir, volumes); err != nil {

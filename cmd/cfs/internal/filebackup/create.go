@@ -16,6 +16,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/dirsettings"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/exclude"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/restic"
 	"github.com/claudefs/claudefs/fuse"
 	"github.com/claudefs/claudefs/internal/backup"
@@ -27,7 +28,7 @@ var runName = regexp.MustCompile("^" + runPrefix + "[A-Z2-7]{26,}$")
 // CreateOptions modify Create.
 type CreateOptions struct {
 	Keep    Retention // the zero value keeps every backup
-	Exclude []string  // patterns; see parseExclusions
+	Exclude []string  // patterns; see exclude.Parse
 	// MaxHoleBytes limits the holes in the files of each owner. 0 means no limit.
 	MaxHoleBytes uint64
 }
@@ -45,7 +46,7 @@ type creation struct {
 	job        *Job
 	opt        CreateOptions
 	path       string // of the directory in the cluster
-	exclusions exclusions
+	exclusions exclude.List
 	repo       *restic.Repository
 
 	result Created
@@ -81,7 +82,7 @@ func (j *Job) Create(ctx context.Context, dir string, opt CreateOptions) (_ *Cre
 
 func (c *creation) create(ctx context.Context) (err error) {
 	c.outcome.Failure = "an exclusion is invalid"
-	if c.exclusions, err = parseExclusions(c.opt.Exclude, c.path); err != nil {
+	if c.exclusions, err = exclude.Parse(c.opt.Exclude, c.path); err != nil {
 		return err
 	}
 	c.outcome.Failure = "cannot read the directory's settings"
@@ -189,8 +190,8 @@ func (c *creation) takeInventory(ctx context.Context, root cfs.Ino) (*inventory,
 		return nil, err
 	}
 	for _, x := range c.exclusions {
-		if !x.used && strings.Contains(x.text, "/") {
-			c.job.Restic.Warn(fmt.Sprintf("--exclude %q matches nothing below %q", x.text, c.path))
+		if !x.Used && strings.Contains(x.Text, "/") {
+			c.job.Restic.Warn(fmt.Sprintf("--exclude %q matches nothing below %q", x.Text, c.path))
 		}
 	}
 	for _, f := range inv.skipped {
@@ -219,7 +220,7 @@ func (c *creation) prepare(inv *inventory, settings []byte) (src restic.Source, 
 	}
 	var patterns restic.PatternFile
 	top := filepath.Join(c.dir, filesName)
-	c.exclusions.addTo(&patterns, top)
+	addExclusions(&patterns, c.exclusions, top)
 	for _, f := range inv.skipped {
 		patterns.AddPath(dirsettings.Resolve(top, f.Path))
 	}

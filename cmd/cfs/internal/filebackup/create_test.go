@@ -15,47 +15,21 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/exclude"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/restic"
 	"github.com/claudefs/claudefs/internal/sim/simhost"
 	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 )
 
-func TestExclusions(t *testing.T) {
-	paths := []string{"a", "a/b", "a/x/b", "b", "c.o", "x/a/b", "x/c.o", "p"}
-	for pattern, want := range map[string]string{
-		"b":        "a/b a/x/b b x/a/b",
-		"*.o":      "c.o x/c.o",
-		"./b":      "b",
-		"a/b/":     "a/b x/a/b",
-		"a/**/b":   "a/b a/x/b x/a/b",
-		"/p/a/**":  "a/b a/x/b",
-		"/*/b":     "b",
-		"/**/p/b":  "b",
-		"/other/b": "",
-		"/b":       "",
-	} {
-		all, err := parseExclusions([]string{pattern}, "/p")
-		got := slices.DeleteFunc(slices.Clone(paths), func(name string) bool { return !all.cover(splitPath(name)) })
-		if err != nil || strings.Join(got, " ") != want {
-			t.Errorf("%q excludes %q, want %q: %v", pattern, got, want, err)
-		}
-	}
-	for _, pattern := range []string{"", "/", ".", "/p", "/*", "[", "a\\", "!a", "../a", "a\nb", "a/**/b/**/c"} {
-		if _, err := parseExclusions([]string{pattern}, "/p"); cfs.KindOf(err) != cfs.Usage {
-			t.Errorf("%q: got %v, want a usage error", pattern, err)
-		}
-	}
-}
-
 // No pattern excludes the whole directory, or leaves its line in restic's file.
 func FuzzExclusions(f *testing.F) {
 	f.Add("/**/a/**/[b-c]*", "/x/a")
 	f.Fuzz(func(t *testing.T, pattern, dir string) {
-		all, _ := parseExclusions([]string{pattern}, dir)
+		all, _ := exclude.Parse([]string{pattern}, dir)
 		var file restic.PatternFile
-		all.addTo(&file, "/top")
+		addExclusions(&file, all, "/top")
 		for line := range strings.Lines(string(file)) {
-			if !strings.HasPrefix(path.Clean(strings.TrimSuffix(line, "\n")), "/top/") || all.match(nil) {
+			if !strings.HasPrefix(path.Clean(strings.TrimSuffix(line, "\n")), "/top/") || all.Match(nil) {
 				t.Errorf("%q gives the line %q", pattern, line)
 			}
 		}
@@ -89,7 +63,7 @@ func TestInventory(t *testing.T) {
 			t.Fatal(err)
 		}
 		inv := inventory{dirs: c, holes: holeBudget{maxBytes: 10 << 20}, maxPathBytes: 10, progress: func(string) {}}
-		inv.exclusions, _ = parseExclusions([]string{"*.tmp"}, "/")
+		inv.exclusions, _ = exclude.Parse([]string{"*.tmp"}, "/")
 		err = inv.take(ctx, snapshot.Root)
 		var skipped []string
 		for _, f := range inv.skipped {

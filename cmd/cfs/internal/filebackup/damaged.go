@@ -8,6 +8,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/dirsettings"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/exclude"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/restic"
 )
 
@@ -66,7 +67,7 @@ func (d *damagedFiles) inodes(ctx context.Context, c *client.Client, root cfs.In
 
 // lookupPath returns the inode at a path below root, or 0 if there is none.
 func lookupPath(ctx context.Context, c *client.Client, root cfs.Ino, rel escaped) (cfs.Ino, error) {
-	for _, name := range splitPath(string(rel)) {
+	for _, name := range exclude.SplitPath(string(rel)) {
 		a, err := c.Lookup(ctx, root, name)
 		if errors.Is(err, cfs.NotFound) || errors.Is(err, cfs.NotDir) {
 			return 0, nil

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/exclude"
 	"github.com/claudefs/claudefs/internal/units"
 )
 
@@ -30,7 +31,7 @@ type dirReader interface {
 // does not depend on the mount that restic reads.
 type inventory struct {
 	dirs         dirReader
-	exclusions   exclusions
+	exclusions   exclude.List
 	holes        holeBudget
 	maxPathBytes int  // of a relative path that restic can open
 	isRoot       bool // the tree is a snapshot of "/"
@@ -67,7 +68,7 @@ func (inv *inventory) addDir(ctx context.Context, dir cfs.Ino, names []string, p
 
 func (inv *inventory) add(ctx context.Context, e cfs.Dirent, names []string, pathBytes int) error {
 	switch kind := e.Mode & cfs.ModeType; {
-	case inv.exclusions.match(names):
+	case inv.exclusions.Match(names):
 		return nil
 	case inv.isRoot && len(names) == 1 && isStaging(ctx, inv.dirs, e):
 		inv.staging = append(inv.staging, e.Name)

@@ -79,6 +79,7 @@ func (j *Job) start(ctx context.Context) (*run, error) {
 	}
 	cfg := j.Client
 	cfg.Name, cfg.CacheTTL, cfg.NoAtime, cfg.WriteBehind = pki.ThisMachine()+":"+r.name, client.DefaultCacheTTL, true, true
+	cfg.Housekeeping = true
 	ctx, cancel := context.WithTimeout(ctx, j.ConnectTimeout)
 	defer cancel()
 	if r.client, err = client.New(ctx, cfg); err != nil {

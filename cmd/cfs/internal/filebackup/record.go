@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/dirsettings"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/exclude"
 	"github.com/claudefs/claudefs/internal/backup"
 )
 
@@ -36,7 +37,7 @@ func (r recorder) start(ctx context.Context) error {
 
 // finish records the outcome of a run, and its backup if that is complete. A complete backup also
 // ends the warnings about directories that it covers, and about those that no longer exist.
-func (r recorder) finish(ctx context.Context, outcome backup.FileRun, b Backup, excluded exclusions) error {
+func (r recorder) finish(ctx context.Context, outcome backup.FileRun, b Backup, excluded exclude.List) error {
 	var lastErr error
 	err := r.update(ctx, func(ctx context.Context, own *backup.FileRun, others backup.FileRuns) backup.FileRuns {
 		own.Active, own.EndedNS, own.Failure, own.Unreadable = nil, time.Now().UnixNano(), outcome.Failure, outcome.Unreadable
@@ -51,7 +52,7 @@ func (r recorder) finish(ctx context.Context, outcome backup.FileRun, b Backup, 
 				return false
 			}
 			rel, inside := dirsettings.Relative(r.dir, string(other.Path))
-			if inside && !excluded.cover(splitPath(string(rel))) && other.EndedNS < b.started.UnixNano() {
+			if inside && !excluded.Cover(exclude.SplitPath(string(rel))) && other.EndedNS < b.started.UnixNano() {
 				return true
 			}
 			a, err := r.admin.Lookup(ctx, string(other.Path))

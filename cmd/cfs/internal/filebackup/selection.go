@@ -9,6 +9,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/dirsettings"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/exclude"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/restic"
 )
 
@@ -26,7 +27,7 @@ func newSelection(dir string, paths []string) (*selection, error) {
 	}
 	s := &selection{dir: dir, paths: map[escaped]bool{}}
 	for _, name := range paths {
-		parts := splitPath(name)
+		parts := exclude.SplitPath(name)
 		if name == "" || slices.ContainsFunc(parts, func(part string) bool { return part == ".." || !cfs.ValidName(part) }) {
 			return nil, cfs.Errorf("", cfs.Usage, `invalid path %.300q: it is empty, contains "..", or has a name above %d bytes`, name, cfs.MaxName)
 		}

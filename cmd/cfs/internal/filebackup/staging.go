@@ -45,7 +45,7 @@ func (j *Job) newStaging(r *run) *staging {
 // copyConfig is the configuration of the sessions that copy and remove trees.
 func (j *Job) copyConfig() client.Config {
 	cfg := j.Client
-	cfg.Name, cfg.NoAtime = "cfs backup restore", true
+	cfg.Name, cfg.NoAtime, cfg.Housekeeping = "cfs backup restore", true, true
 	return cfg
 }
 
