@@ -48,11 +48,16 @@ func TestDashboard(t *testing.T) {
 	createDashboardData(t, s)
 	stopLoad := runDashboardLoad(t, filepath.Join(s.DirA, "scratch"))
 	b.step("health", "")
+	stopJob := startJob(t, controlGroups(t, "", "<img src=x onerror=alert(1)>.scope")[0], s.DirA, "while :; do ls >/dev/null; sleep 0.1; done")
 	b.step("clients", "")
+	stopJob()
 	stopLoad()
 	for _, name := range []string{"capacity", "volumes", "teams", "replication", "slowOperations", "events", "sqlConsole", "keyboard", "darkAndNarrow"} {
 		b.step(name, "")
 	}
+	harness.Admin(t, s.A, "snapshot", "create", "/names", "before")
+	harness.Shell(t, s.DirA, "rm names/*/file")
+	b.step("deletedFiles", "")
 	b.step("drainDevice", "2/1")
 	_, spare, err := s.A.AddDevice(1)
 	must(t, err)

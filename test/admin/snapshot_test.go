@@ -88,6 +88,7 @@ func TestVolumesAndSnapshots(t *testing.T) {
 		{"readonly", (*volumeTest).snapshotIsReadOnly},
 		{"restore", (*volumeTest).restore},
 		{"paths", (*volumeTest).localPaths},
+		{"jobs", (*volumeTest).jobs},
 		{"backup", (*volumeTest).backupIntoCluster},
 		{"bytes", (*volumeTest).byteQuota},
 		{"inodes", (*volumeTest).inodeQuota},

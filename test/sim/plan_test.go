@@ -47,6 +47,8 @@ type plan struct {
 	Level cfs.Level `json:",omitempty"`
 	// RowTime is how long a state machine takes for a row. Without it, the log has no backlog.
 	RowTime time.Duration `json:",omitempty"`
+	// ClockOffset is added to the clocks of all servers, so that a scenario can make old files.
+	ClockOffset time.Duration `json:",omitempty"`
 
 	Mounts       int   // at each site; the default and the minimum is 4
 	ClientMemory int64 // the default is smallClient
