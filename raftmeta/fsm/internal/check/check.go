@@ -29,7 +29,7 @@ func Run(r txn.Reader, batch int) (*Report, error) {
 	c.anyQueued, c.anyStaged = c.state.AnyKey([]byte{schema.PrefixQueue}), c.state.AnyKey([]byte{schema.PrefixPairing, schema.PairingStage})
 	c.volumeCounts, c.snapshotDirs = map[cfs.VolumeID]*volumeCount{}, map[cfs.Ino]bool{}
 	for _, part := range []func(){
-		c.strays, c.cluster, c.identity, c.mutes, c.services, c.namespace, c.holds, c.locks, c.dependents,
+		c.strays, c.cluster, c.identity, c.mutes, c.useGaps, c.services, c.namespace, c.holds, c.locks, c.dependents,
 		c.snapshots, c.volumes, c.owners, c.data, c.backups, c.feed, c.totals, c.journal, c.replication,
 	} {
 		if part(); c.state.Err() != nil {

@@ -20,7 +20,8 @@ func TestRunNamesTheFault(t *testing.T) {
 		"invalid identity record":      {schema.TokenKey("id"), {schema.RecordVersion}},
 		"level has an invalid length":  {schema.CounterKey(schema.Level), {1}},
 		`"\x00" has an unknown prefix`: {{0}, {1}},
-		`"B" has an unknown prefix`:    {{'B'}, {1}},
+		`"~" has an unknown prefix`:    {{'~'}, {1}},
+		"invalid use gap record":       {{'B'}, {1}},
 		`"\xff" has an unknown prefix`: {{0xff}, {1}},
 	} {
 		kv := txntest.KV{}

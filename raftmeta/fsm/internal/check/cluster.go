@@ -90,3 +90,12 @@ func (c *checker) mutes() {
 		}
 	})
 }
+
+// useGaps checks the gaps in the record of reads. Their directories may have been removed.
+func (c *checker) useGaps() {
+	c.each(schema.PrefixUseGap, func(k, v []byte) {
+		if !schema.Valid(k, v) || c.level < cfs.LevelContainment {
+			c.fault("invalid use gap record %x", k)
+		}
+	})
+}
