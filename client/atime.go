@@ -151,7 +151,8 @@ func (f *File) endReads() {
 }
 
 // noteRead records a read if relatime asks for that. If the read is only possible, it counts just
-// for an access time that is a day old.
+// for a file that has been neither read nor changed for a day. That spares the times which a program
+// has just set, and the verifier that an exclusive create over NFS keeps in them.
 func (n *inode) noteRead(at time.Time, onlyPossible bool) {
 	n.mu.Lock()
 	a := n.overlayLocked()
@@ -162,7 +163,7 @@ func (n *inode) noteRead(at time.Time, onlyPossible bool) {
 
 func (c *Client) noteRead(a *cfs.Attr, at time.Time, onlyPossible bool) {
 	ns := at.UnixNano()
-	if c.cfg.NoAtime || !a.AtimeDue(ns) || onlyPossible && ns-a.AtimeNS < int64(use.Relatime) {
+	if c.cfg.NoAtime || !a.AtimeDue(ns) || onlyPossible && ns-max(a.AtimeNS, a.CtimeNS) < int64(use.Relatime) {
 		return
 	}
 	if !c.local.accesses.note(a.Ino, ns) {
