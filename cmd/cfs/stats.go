@@ -23,7 +23,8 @@ const statsHelp = `Shows what your job has asked of the mount that PATH is in, b
 The job is the Slurm job, pod or systemd unit in which this command runs.
 
 Without --interval, it prints the totals since the job's first request. An epilogue that runs
-outside the job names it with --job, such as slurm:1234. Only root can name other users' jobs.
+outside the job names it with --job, such as slurm:1234. Only root can name other users' jobs. A job
+that the mount does not know has totals of zero.
 
 Reads and lookups that the kernel serves from its own caches are not counted.`
 
@@ -137,7 +138,8 @@ func (f *statsFlags) read(dir *os.File) (mountctl.Stats, error) {
 	case errors.Is(err, syscall.EPERM):
 		return s, cfs.Errorf("", cfs.Permission, "the mount knows no job %q of yours, and only root can see those of others", f.job)
 	case errors.Is(err, syscall.ENOENT):
-		return s, cfs.Errorf("", cfs.NotFound, "the mount has had no request from a job %q, or has forgotten it", f.job)
+		// An epilogue must not fail for a job that has not used this mount.
+		return mountctl.Stats{Job: f.job, Since: time.Now()}, nil
 	case errors.Is(err, syscall.ESRCH):
 		return s, cfs.Errorf("", cfs.Unsupported, "the mount's daemon runs in another PID namespace, and cannot see this process's job")
 	case err != nil:
