@@ -59,7 +59,7 @@ func TestKernelRequestsOutliveAKilledProcess(t *testing.T) {
 func TestRequestOutlivesItsThread(t *testing.T) {
 	cmd := exec.Command("true")
 	check(t, cmd.Run())
-	fs := &fileSystem{uring: true, threads: procThreads{}, stop: make(chan struct{})}
+	fs := &fileSystem{uring: true, threads: procThreads{}, jobs: jobCache{source: procThreads{}}, stop: make(chan struct{})}
 	defer close(fs.stop)
 	header := gofuse.InHeader{Caller: gofuse.Caller{Pid: uint32(cmd.Process.Pid)}}
 	check(t, outlastSignalCheck(fs.begin(opWrite, make(chan struct{}), &header)))

@@ -38,7 +38,8 @@ func JobName(cgroups string) string {
 		}
 		if name := unitOf(path); name != "" {
 			unit = name
-		} else if len(path) > len(other) {
+		} else if len(path) > len(other) || strings.HasPrefix(line, "0:") && len(path) > 1 {
+			// The group of version 2 comes last, and wins.
 			other = path
 		}
 	}

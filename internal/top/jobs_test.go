@@ -21,7 +21,7 @@ func TestJobName(t *testing.T) {
 		// A user's own groups cannot pose as a job or a pod.
 		"0::/user.slice/user-7.slice/user@7.service/slurmstepd.scope/job_42\n": "unit:user@7.service/slurmstepd.scope",
 		"0::/user.slice/user-7.slice/user@7.service/pod" + pod + "\n":          "unit:user@7.service",
-		"0::/a:b\n": "cgroup:/a:b",
+		"4:memory:/long/path\n0::/a:b\n":                                       "cgroup:/a:b",
 	} {
 		if got := JobName(groups); got != want {
 			t.Errorf("%q: got %q, want %q", groups, got, want)
