@@ -30,16 +30,16 @@ func TestDeletedNamesTheUserAndTheSnapshot(t *testing.T) {
 	snapshot("create", "second")
 	snapshot("create", "third")
 	must(t, errors.Join(fs.Remove(ctx, "/del/a/it's"), write("/del/a/new"), fs.Rename(ctx, "/del/a/new", "/del/a/old")))
-	must(t, errors.Join(fs.Rename(ctx, "/del/a", "/del/b"), fs.Remove(ctx, "/del/b/moved")))
+	must(t, errors.Join(fs.Rename(ctx, "/del/a", "/del/b"), fs.Remove(ctx, "/del/b/moved"), write("/del/b/moved")))
 	snapshot("delete", "third")
 	defer snapshot("delete", "first")
 	defer snapshot("delete", "second")
 
 	const restore = "cfs admin snapshot restore "
 	want := []string{
-		"removed /del/b/moved  " + restore + "--to cfs:/del/b/moved cfs:/del second a/moved",
+		"removed /del/b/moved  " + restore + "--to cfs:/del/b/moved.restored cfs:/del second a/moved",
 		"renamed /del/a /del/b " + restore + "cfs:/del second a",
-		"replaced /del/a/old  " + restore + "--to cfs:/del/a/old.restored cfs:/del second a/old",
+		"replaced /del/a/old  " + restore + "cfs:/del second a/old",
 		"renamed /del/a/new /del/a/old ",
 		"removed /del/a/it's  " + restore + `cfs:/del second $'a/it\x27s'`,
 	}
@@ -57,8 +57,10 @@ func TestDeletedNamesTheUserAndTheSnapshot(t *testing.T) {
 	if got := list("/del"); !slices.Equal(got, want) {
 		t.Errorf("got %q\nwant %q", got, want)
 	}
-	if got := list("/del/a/it's"); !slices.Equal(got, []string{want[1], want[4]}) {
-		t.Errorf("for one file: got %q", got)
+	for _, name := range []string{"/del/a/it's", "/del/b/it's"} {
+		if got := list(name); !slices.Equal(got, []string{want[1], want[4]}) {
+			t.Errorf("%s: got %q", name, got)
+		}
 	}
 	wantDeletedViews(t, s)
 }

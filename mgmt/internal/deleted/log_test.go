@@ -53,7 +53,7 @@ func (f *fixture) find(dir string, limit int) (paths []string, gaps string) {
 	v, err := f.open(since)
 	must(f.t, err)
 	defer closeAll(v.files)
-	rows, err := v.search(f.t.Context(), filter{dir, since.UnixNano()}, limit)
+	rows, err := v.search(f.t.Context(), &filter{[]string{dir}, since.UnixNano()}, limit)
 	must(f.t, err)
 	for _, r := range rows {
 		paths = append(paths, r.rawPath())

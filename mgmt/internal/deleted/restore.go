@@ -6,6 +6,7 @@ import (
 	"errors"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/claudefs/claudefs/admin"
@@ -13,8 +14,11 @@ import (
 	"github.com/claudefs/claudefs/internal/printable"
 )
 
-// restoredSuffix names the restored copy of a file that another has replaced.
+// restoredSuffix names the restored copy of a file whose name another has taken.
 const restoredSuffix = ".restored"
+
+// maxRestoredNames bounds the search for a free name.
+const maxRestoredNames = 16
 
 // listSnapshots returns the snapshots that users can restore from, the newest first.
 func listSnapshots(ctx context.Context, cluster *admin.Client) ([]admin.Snapshot, error) {
@@ -46,12 +50,39 @@ func addSnapshots(ctx context.Context, cluster *admin.Client, rows []row, record
 			return err
 		}
 		for _, i := range open {
-			if found := paths[cfs.Ino(rows[i].Ino)]; len(found) > 0 {
-				records[i].Snapshot, records[i].Restore = snapshotPath(&s), restoreCommand(&s, found, &rows[i])
+			found := paths[cfs.Ino(rows[i].Ino)]
+			if len(found) == 0 {
+				continue
 			}
+			target, err := restoreTarget(ctx, cluster, &rows[i])
+			if err != nil {
+				return err
+			}
+			records[i].Snapshot, records[i].Restore = snapshotPath(&s), restoreCommand(&s, found, rows[i].rawPath(), target)
 		}
 	}
 	return nil
+}
+
+// restoreTarget returns the record's path if that is free, or else a free one beside it. The files
+// of a directory can be restored into another that has its name.
+func restoreTarget(ctx context.Context, cluster *admin.Client, r *row) (string, error) {
+	dir, name := path.Split(r.rawPath())
+	target := r.rawPath()
+	for n := range maxRestoredNames {
+		attr, err := cluster.Lookup(ctx, target)
+		if errors.Is(err, cfs.NotFound) || errors.Is(err, cfs.NotDir) || err == nil && attr.IsDir() && r.Type == "dir" {
+			break
+		} else if err != nil {
+			return "", err
+		}
+		suffix := restoredSuffix
+		if n > 0 {
+			suffix += strconv.Itoa(n + 1)
+		}
+		target = dir + name[:min(len(name), cfs.MaxName-len(suffix))] + suffix
+	}
+	return target, nil
 }
 
 func snapshotPath(s *admin.Snapshot) string { return path.Join(s.Path, cfs.SnapshotsDirName, s.Name) }
@@ -64,15 +95,12 @@ func restorePrefix(s *admin.Snapshot, flags string) string {
 	return "cfs admin snapshot restore " + flags + printable.ShellWord("cfs:"+s.Path) + " " + printable.ShellWord(s.Name)
 }
 
-// restoreCommand returns the command that puts a file back, given its paths in a snapshot. The
-// command changes no existing file.
-func restoreCommand(s *admin.Snapshot, paths []string, r *row) string {
-	target, sub := r.rawPath(), paths[0]
-	if i := slices.IndexFunc(paths, func(sub string) bool { return path.Join(s.Path, sub) == target }); i >= 0 {
+// restoreCommand returns the command that copies a file to target, given its paths in a snapshot
+// and the one that it has lost. The command changes no existing file.
+func restoreCommand(s *admin.Snapshot, paths []string, lost, target string) string {
+	sub := paths[0]
+	if i := slices.IndexFunc(paths, func(sub string) bool { return path.Join(s.Path, sub) == lost }); i >= 0 {
 		sub = paths[i]
-	}
-	if r.Event == Replaced {
-		target += restoredSuffix
 	}
 	var flags string
 	if path.Join(s.Path, sub) != target {

@@ -1,6 +1,7 @@
 package deleted
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,8 +19,12 @@ import (
 	"github.com/claudefs/claudefs/mgmt/internal/parquetfile"
 )
 
-// lagGap is the lag from which the latest changes count as a gap.
-const lagGap = time.Minute
+const (
+	// lagGap is the lag from which the latest changes count as a gap.
+	lagGap = time.Minute
+	// maxEarlierPaths bounds the renames of directories that a search follows.
+	maxEarlierPaths = 16
+)
 
 // Record is a removal, replacement or rename.
 type Record struct {
@@ -87,7 +92,7 @@ func closeAll(files []*os.File) {
 }
 
 // Search returns the newest records at or below a path within an age, and the renames of the
-// directories above it. It asks the cluster which snapshots have the files.
+// directories above it, which it follows. It asks the cluster which snapshots have the files.
 func (l *Log) Search(ctx context.Context, cluster *admin.Client, name string, age time.Duration, limit int) (*Result, error) {
 	if !path.IsAbs(name) {
 		return nil, cfs.Errorf("", cfs.Invalid, "invalid path %q: want an absolute path in the cluster", name)
@@ -98,7 +103,7 @@ func (l *Log) Search(ctx context.Context, cluster *admin.Client, name string, ag
 		return nil, err
 	}
 	defer closeAll(v.files)
-	rows, err := v.search(ctx, filter{index.Text(path.Clean(name)), since.UnixNano()}, limit+1)
+	rows, err := v.search(ctx, &filter{[]string{index.Text(path.Clean(name))}, since.UnixNano()}, limit+1)
 	if err != nil {
 		return nil, err
 	}
@@ -113,13 +118,13 @@ func (l *Log) Search(ctx context.Context, cluster *admin.Client, name string, ag
 }
 
 // search returns the newest rows that match, the newest first.
-func (v *view) search(ctx context.Context, f filter, limit int) (found []row, _ error) {
+func (v *view) search(ctx context.Context, f *filter, limit int) (found []row, _ error) {
 	for _, file := range slices.Backward(v.files) {
 		if len(found) == limit {
 			break
 		}
-		rows, err := searchSegment(ctx, file, f, limit-len(found))
-		if err != nil {
+		rows, err := searchSegment(file, f, limit-len(found))
+		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return nil, fmt.Errorf("read the records of removals: %w", err)
 		}
 		slices.Reverse(rows)
@@ -133,15 +138,35 @@ type key struct {
 	Time    int64  `parquet:"time,timestamp(nanosecond:local)"`
 	Path    string `parquet:"path"`
 	NewPath string `parquet:"new_path"`
+	Type    string `parquet:"type,dict"`
 }
 
+// filter selects the rows of a path. It must see them from the newest to the oldest.
 type filter struct {
-	path    string
+	// paths has that path, and those that it had before the renames of directories.
+	paths   []string
 	sinceNS int64
 }
 
-func (f filter) matches(k key) bool {
-	return k.Time >= f.sinceNS && (isBelow(k.Path, f.path) || k.NewPath != "" && (isBelow(k.NewPath, f.path) || isBelow(f.path, k.Path)))
+func (f *filter) matches(k key) (matched bool) {
+	if k.Time < f.sinceNS {
+		return false
+	}
+	for _, name := range f.paths {
+		matched = matched || isBelow(k.Path, name)
+		if k.NewPath == "" {
+			continue
+		}
+		movedHere := isBelow(name, k.NewPath)
+		matched = matched || movedHere || isBelow(k.NewPath, name) || isBelow(name, k.Path)
+		if !movedHere || k.Type != "dir" || len(f.paths) >= maxEarlierPaths {
+			continue
+		}
+		if earlier := k.Path + name[len(k.NewPath):]; !slices.Contains(f.paths, earlier) {
+			f.paths = append(f.paths, earlier)
+		}
+	}
+	return matched
 }
 
 // isBelow reports whether a clean absolute path is dir or lies inside it.
@@ -151,25 +176,25 @@ func isBelow(name, dir string) bool {
 }
 
 // searchSegment returns the last rows of a file that match, in order.
-func searchSegment(ctx context.Context, file *os.File, f filter, limit int) (found []row, _ error) {
-	var wanted []int64
-	n := int64(0)
+func searchSegment(file *os.File, f *filter, limit int) (found []row, _ error) {
+	var keys []key
 	for k, err := range readRows[key](file, 0) {
-		if err == nil && n%parquetfile.BatchRows == 0 {
-			err = ctx.Err()
-		}
 		if err != nil {
 			return nil, err
 		}
-		if f.matches(k) {
+		keys = append(keys, k)
+	}
+	var wanted []int
+	for n := len(keys) - 1; n >= 0 && len(wanted) < limit; n-- {
+		if f.matches(keys[n]) {
 			wanted = append(wanted, n)
 		}
-		n++
 	}
-	if wanted = wanted[max(len(wanted)-limit, 0):]; len(wanted) == 0 {
+	if len(wanted) == 0 {
 		return nil, nil
 	}
-	n = wanted[0]
+	slices.Reverse(wanted)
+	n := wanted[0]
 	for r, err := range readRows[row](file, n) {
 		if err != nil {
 			return nil, err
@@ -186,7 +211,7 @@ func searchSegment(ctx context.Context, file *os.File, f filter, limit int) (fou
 }
 
 // readRows yields the rows of a file, after the first few.
-func readRows[Row any](file *os.File, skip int64) iter.Seq2[Row, error] {
+func readRows[Row any](file *os.File, skip int) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
 		reader, err := parquetfile.NewReader[Row](file)
 		if err == nil {
