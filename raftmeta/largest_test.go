@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/use"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
 
@@ -153,6 +154,16 @@ var largestCommands = map[string]func(w *workbench) []cfs.Op{
 	"delete_snapshot": func(w *workbench) []cfs.Op {
 		removeAfter(w, cfs.Op{Kind: cfs.OpCreateSnapshot, Ino: w.dir, Name: "s"})
 		return []cfs.Op{{Kind: cfs.OpDeleteSnapshot, Ino: w.dir, Name: "s"}}
+	},
+	"mark_overdue": func(w *workbench) []cfs.Op {
+		w.do(cfs.Op{Kind: cfs.OpCreateSnapshot, Ino: w.dir, Name: "s"})
+		return []cfs.Op{{Kind: cfs.OpMarkOverdue, Ino: w.dir, Name: "s", Hold: true}}
+	},
+	"note_use_gap": func(w *workbench) []cfs.Op { // The table is full.
+		for _, ino := range w.files(1100, 0) {
+			w.do(fsm.NoteGapOp(use.NoAtime, ino, "client"))
+		}
+		return []cfs.Op{fsm.NoteGapOp(use.NoAtime, w.dir, "client")}
 	},
 	"set_backup": onTree(cfs.Op{Kind: cfs.OpSetBackup, Name: "b"}),
 	"drop_backup": func(w *workbench) []cfs.Op {

@@ -75,6 +75,15 @@ func (r Reason) Describe() string {
 	return reasons[r].text
 }
 
+// AtRoot returns the reason under which a gap counts for the root, if there is no room for its own
+// directory. A snapshot of the root would leave the scratch volumes out.
+func (r Reason) AtRoot() Reason {
+	if r == SnapshotMount {
+		return Dropped
+	}
+	return r
+}
+
 // Reasons returns all reasons.
 func Reasons() (all []Reason) {
 	for r := NotScratch; r < reasonEnd; r++ {

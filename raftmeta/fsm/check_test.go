@@ -296,7 +296,7 @@ func TestCheckFindsPlantedFaults(t *testing.T) {
 		{"what consumers need", func(x *tx) { x.AddCounter(schema.JournalNeed, 1) }, "the consumers need the journal from index"},
 		{"a consumer that is not lost", func(x *tx) { x.set(schema.ConsumerKey("a"), schema.EncodeConsumer(&cfs.Consumer{Index: 2})) }, "the consumers need the journal from index 2"},
 		{"a consumer from the future", func(x *tx) { x.set(schema.ConsumerKey("a"), schema.EncodeConsumer(&cfs.Consumer{Index: 1 << 40})) }, "consumer record"},
-		{"an unknown prefix", func(x *tx) { x.set([]byte("B1"), []byte{1}) }, "unknown prefix"},
+		{"an unknown prefix", func(x *tx) { x.set([]byte("~1"), []byte{1}) }, "unknown prefix"},
 		{"the last prefix of all", func(x *tx) { x.set([]byte{0xff, 1}, []byte{1}) }, "unknown prefix"},
 		{"a key of another length", func(x *tx) { x.set(append(schema.InodeKey(2), 0), schema.EncodeInode(&schema.Inode{})) }, "inode record"},
 	} {

@@ -125,7 +125,7 @@ func (t *tx) deleteSnapshot(op *cfs.Op, res *cfs.Result) cfs.Kind {
 }
 
 func (t *tx) markOverdue(op *cfs.Op, _ *cfs.Result) cfs.Kind {
-	if s, ok := t.snapshotAt(schema.SnapshotNameKey(op.Ino, op.Name)); ok { // It may have been deleted.
+	if s, ok := t.snapshotAt(schema.SnapshotNameKey(op.Ino, op.Name)); ok { // It may be gone.
 		if s.OverdueNS = 0; op.Hold {
 			s.OverdueNS = t.Now
 		}

@@ -48,6 +48,7 @@ func (t *tx) makeRoomForGap() {
 	}
 	oldest := slices.MinFunc(below, func(a, b use.Gap) int { return cmp.Compare(a.TimeNS, b.TimeNS) })
 	t.del(schema.UseGapKey(oldest.Reason, oldest.Dir))
+	oldest.Reason = oldest.Reason.AtRoot()
 	covers := func(g use.Gap) bool {
 		return g.Reason == oldest.Reason && g.Dir == cfs.RootIno && g.TimeNS >= oldest.TimeNS
 	}
@@ -81,6 +82,9 @@ type PurgeScope struct {
 	Paired  bool // the cluster has a second site
 
 	ancestors []cfs.Ino // with the directory itself
+	// inScratch is the first of them, up to the nearest scratch volume. The snapshots of the others
+	// leave the directory out.
+	inScratch []cfs.Ino
 }
 
 // ReadPurgeScope returns the scope of a directory.
@@ -93,6 +97,9 @@ func ReadPurgeScope(r Reader, dir cfs.Ino) (s PurgeScope, _ error) {
 	s.Volume, s.Scratch, s.Paired = n.Volume, t.scratchSince(n.Volume, schema.Forever) != 0, t.Counter(schema.Pairing) != 0
 	for ok := true; ok && n.Ino != cfs.RootIno && len(s.ancestors) < maxDepth; n, ok = t.inode(n.Parent) {
 		s.ancestors = append(s.ancestors, n.Ino)
+		if n.Scratch && s.inScratch == nil {
+			s.inScratch = slices.Clip(s.ancestors)
+		}
 	}
 	s.ancestors = append(s.ancestors, cfs.RootIno)
 	return s, t.Err()
@@ -101,5 +108,8 @@ func ReadPurgeScope(r Reader, dir cfs.Ino) (s PurgeScope, _ error) {
 // Reaches reports whether a client that served g.Dir could have read files that are now in the
 // scope. That includes all of its volume, because directories can move within one.
 func (s *PurgeScope) Reaches(g *use.Gap) bool {
+	if g.Reason == use.SnapshotMount && s.inScratch != nil {
+		return g.Volume == s.Volume || slices.Contains(s.inScratch, g.Dir)
+	}
 	return g.Volume == s.Volume || slices.Contains(s.ancestors, g.Dir)
 }

@@ -193,6 +193,14 @@ func TestPurgeNeedsConsentWhereUseIsUnknown(t *testing.T) {
 		_, err := s.Admin.Purge(ctx, "/", admin.PurgeOptions{OlderThan: purgeAge, Delete: true})
 		s.wantKind("a purge outside scratch", err, cfs.Denied)
 
+		mountSnapshot := func(dir string) {
+			snap, err := s.Admin.CreateSnapshot(ctx, dir, "s")
+			s.must(err)
+			s.connect(s.NewClient, client.Config{}).client.DeclareRoot(snap.Root)
+		}
+		mountSnapshot("/") // It leaves the volume out.
+		s.wantRisks()
+
 		quiet := s.newMountWith(client.Config{NoAtime: true})
 		time.Sleep(2 * time.Second)
 		quiet.unmount()
@@ -206,6 +214,8 @@ func TestPurgeNeedsConsentWhereUseIsUnknown(t *testing.T) {
 		s.wantRisks("suspended", "noatime")
 		time.Sleep(sessionLimit + time.Minute)
 		s.wantRisks("noatime", "dropped")
+		mountSnapshot("/scratch")
+		s.wantRisks("noatime", "snapshot-mount", "dropped")
 
 		removed, _, err := s.purge(admin.PurgeOptions{Delete: true, Accept: []string{"all"}})
 		s.must(err)

@@ -16,8 +16,6 @@ import (
 )
 
 const (
-	// gapsPerCommand bounds the work of a command, because each new gap reads the whole table.
-	gapsPerCommand = 16
 	// maxRemembered bounds the gaps that wait for their commit, and those that had one recently.
 	// Further ones count for the root.
 	maxRemembered = 4096
@@ -149,7 +147,7 @@ func (t *Tracker) note(reason use.Reason, dir cfs.Ino, client string) {
 	key := gapKey{reason, dir.Live()}
 	at, known := t.stored[key]
 	if _, waiting := t.pending[key]; !known && !waiting && len(t.stored)+len(t.pending) >= maxRemembered {
-		key.dir = cfs.RootIno
+		key = gapKey{reason.AtRoot(), cfs.RootIno}
 		at, known = t.stored[key]
 	}
 	if !known || t.now().Sub(at) >= use.RefreshEvery/2 {
@@ -171,35 +169,30 @@ func (t *Tracker) Commit(ctx context.Context) error {
 	}
 	for {
 		start := t.now()
-		keys, ops := t.nextBatch(start)
-		if len(keys) == 0 {
+		key, client, ok := t.nextPending(start)
+		if !ok {
 			return nil
 		}
-		if err := control.Commit(ctx, t.log, ops...); err != nil {
+		// Each gap has a command of its own, because a new one reads the whole table.
+		if err := control.Commit(ctx, t.log, fsm.NoteGapOp(key.reason, key.dir, client)); err != nil {
 			return err
 		}
 		t.mu.Lock()
-		for _, key := range keys {
-			t.stored[key] = start
-			delete(t.pending, key)
-		}
+		t.stored[key] = start
+		delete(t.pending, key)
 		t.mu.Unlock()
 	}
 }
 
-func (t *Tracker) nextBatch(now time.Time) (keys []gapKey, ops []cfs.Op) {
+func (t *Tracker) nextPending(now time.Time) (_ gapKey, client string, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.pending) == 0 {
-		return nil, nil
+		return gapKey{}, "", false
 	}
 	maps.DeleteFunc(t.stored, func(_ gapKey, at time.Time) bool { return now.Sub(at) >= use.RefreshEvery/2 })
-	keys = slices.SortedFunc(maps.Keys(t.pending), compareKeys)
-	keys = keys[:min(len(keys), gapsPerCommand)]
-	for _, key := range keys {
-		ops = append(ops, fsm.NoteGapOp(key.reason, key.dir, t.pending[key]))
-	}
-	return keys, ops
+	key := slices.MinFunc(slices.Collect(maps.Keys(t.pending)), compareKeys)
+	return key, t.pending[key], true
 }
 
 // noteRecovery notes a gap for a recovery that has none yet. The recovery cannot do that itself,
