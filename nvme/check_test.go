@@ -47,10 +47,13 @@ func TestCheckOfCrashes(t *testing.T) {
 	testkit.Slow(t)
 	r := newRig(t)
 	var sum CheckReport
-	for seed := uint64(1); seed <= uint64(*checkSeeds) && !t.Failed(); seed++ {
-		checkCrashes(t, r, seed, &sum)
+	covered := func() bool { return sum.Torn > 0 && sum.Gaps > 0 && sum.Copies > 0 && sum.Omitted > 0 && sum.Live > 0 }
+	// A gap needs overlapping writes at the crash, which the scheduler decides and not the seed. A
+	// busy machine therefore needs more seeds.
+	for seed := 1; (seed <= *checkSeeds || !covered() && seed <= 10**checkSeeds) && !t.Failed(); seed++ {
+		checkCrashes(t, r, uint64(seed), &sum)
 	}
-	if sum.Torn == 0 || sum.Gaps == 0 || sum.Copies == 0 || sum.Omitted == 0 || sum.Live == 0 {
+	if !covered() {
 		t.Errorf("the devices lack what a check has to tell apart: %+v", sum)
 	}
 }
