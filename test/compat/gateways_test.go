@@ -2,12 +2,16 @@ package compat
 
 import (
 	"errors"
+	"fmt"
+	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/identity"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/pki"
 )
 
@@ -42,4 +46,26 @@ func exerciseGateways(t *testing.T, c *cluster.Cluster, a *admin) {
 	_, err = standby.TakeService(ctx, "nfs", 0)
 	must(t, err)
 	must(t, standby.ReclaimLock(ctx, object.Ino, lock))
+	exerciseMountedSnapshot(t, a, standby)
+}
+
+// exerciseMountedSnapshot leaves a snapshot that its schedule has spared for a client.
+func exerciseMountedSnapshot(t *testing.T, a *admin, c *client.Client) {
+	_, err := c.Create(t.Context(), cfs.Cred{}, cfs.RootIno, "rotated", cfs.ModeDir|0o755, 0, "", true)
+	must(t, err)
+	schedule := func(keep string) {
+		a.run("snapshot schedule set", "cfs:/rotated", "often", "--every", "1s", "--keep", keep, "--mounted-limit", "1h")
+	}
+	schedule("100")
+	var list []any
+	testkit.Eventually(t, "a snapshot", func() bool {
+		list, _ = a.run("snapshot list", "cfs:/rotated")["snapshots"].([]any)
+		return len(list) > 0
+	})
+	root, err := strconv.ParseUint(list[0].(map[string]any)["root_ino"].(string), 10, 64)
+	must(t, err)
+	c.DeclareRoot(cfs.Ino(root))
+	schedule("1")
+	testkit.Eventually(t, "the warning", func() bool { return strings.Contains(fmt.Sprint(a.run("status")), "snapshot-overdue") })
+	a.run("snapshot schedule remove", "cfs:/rotated", "often")
 }

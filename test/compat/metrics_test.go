@@ -14,6 +14,7 @@ import (
 
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/fuse"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/raftmeta"
 	"github.com/claudefs/claudefs/store"
@@ -42,9 +43,13 @@ func checkMetrics(t *testing.T, c *cluster.Cluster, m *cluster.Mount, identity s
 		store.NewMetrics(reg)
 		raftmeta.NewMetrics(reg)
 	})
-	for _, addr := range c.MetricsAddrs()[:c.Nodes()] {
-		server.scrape(t, addr, identity)
-	}
+	// The leader has no job metrics until a mount has reported its load.
+	testkit.Eventually(t, "the job metrics", func() bool {
+		for _, addr := range c.MetricsAddrs()[:c.Nodes()] {
+			server.scrape(t, addr, identity)
+		}
+		return server["claudefs_job_operations_total"] != ""
+	})
 	mount := unsampled(t, func(reg prometheus.Registerer) {
 		wire.NewMetrics(reg)
 		fuse.NewMetrics(reg)
