@@ -53,7 +53,7 @@ func TestRestoreAddsOnlyWhatIsMissing(t *testing.T) {
 
 		changed := Settings{
 			Volumes:   []volume{{Path: "home", QuotaInodes: 5}},
-			Schedules: []schedule{{"home", "daily", time.Hour, 1}},
+			Schedules: []schedule{{Path: "home", Name: "daily", Every: time.Hour, Keep: 1}},
 			Owners:    []ownerQuota{{volume{"home", 9, 9, false, false}, cfs.OwnerUser, 7}},
 			Grants:    []grant{{"team", []Escaped{"."}, nil, admin.RateLimit{}}},
 		}
