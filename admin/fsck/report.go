@@ -114,13 +114,15 @@ type Report struct {
 // Err returns nil if the cluster is clean. Otherwise the error is of kind cfs.Corrupt only if data
 // or metadata is damaged, and of kind cfs.Unavailable if something could not be checked.
 func (r *Report) Err() error {
-	var surplus, unchecked, damage uint64
+	var surplus, unchecked, unreadable, damage uint64
 	for _, f := range r.Faults {
 		switch {
 		case f.Kind.surplus():
 			surplus += f.Count
 		case f.Kind == NotChecked:
 			unchecked += f.Count
+		case f.Kind == Unreadable:
+			unreadable += f.Count
 		default:
 			damage += f.Count
 		}
@@ -128,8 +130,12 @@ func (r *Report) Err() error {
 	switch {
 	case r.Clean:
 		return nil
-	case damage > 0:
-		return cfs.Errorf("", cfs.Corrupt, "%s", units.Count(damage, "fault"))
+	case damage == 0 && unreadable > 0 && unchecked > 0:
+		// Their shards may be whole on the devices that did not respond, as just after a restart.
+		return cfs.Errorf("", cfs.Unavailable, "%s could not be checked, and %s cannot be read at present",
+			units.Count(unchecked, "item"), units.Count(unreadable, "stripe"))
+	case damage+unreadable > 0:
+		return cfs.Errorf("", cfs.Corrupt, "%s", units.Count(damage+unreadable, "fault"))
 	case unchecked > 0:
 		return cfs.Errorf("", cfs.Unavailable, "%s could not be checked", units.Count(unchecked, "item"))
 	}
