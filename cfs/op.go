@@ -104,6 +104,7 @@ const (
 	// OpAcquire gives the session the exclusive lease of a directory that is there {Ino, Exclusive: the leader has made sure
 	// that nobody else uses it}; else it does nothing. Result.Attr.Owner says who has it.
 	// With Hold, it asks for a time slice of a directory that other sessions change too.
+	// In a command without other operations, it leaves out a directory that another session reads.
 	// From LevelReplay on, Result.Session is another session that has changed the entries within
 	// ContestTime, or 0.
 	OpAcquire

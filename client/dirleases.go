@@ -39,7 +39,7 @@ func (c *Client) acquireDirs(ctx context.Context, dirs []prefetch.Candidate) (ac
 
 // isIdleDir reports whether no other client seems to work in a directory: this client has its
 // listing, none of its files is leased, and nothing in it has changed for contestedFor. The leader
-// also refuses a directory while another client's change of it is in flight.
+// also refuses a directory that another client reads, or while its change of it is in flight.
 func (c *Client) isIdleDir(d prefetch.Candidate) bool {
 	p, listed := c.local.page(d.Ino, metacache.ByCookie, dirPage)
 	if !listed || d.Ino.IsSnapshot() || c.writeBehind.policy.isContested(d.Ino, c.leases.Now()) {

@@ -99,11 +99,17 @@ func TestRemovalLeavesDirectoriesOfWorkingClients(t *testing.T) {
 		must(t, job.Unlink(ctx, me, unlinking, "f0"))
 		must(t, job.SyncAll(ctx))
 
+		reader, _ := cl.mountWriteBehind(t)
+		listing, reading := subdirs[15], subdirs[35]
+		entries(t, reader, listing)
+		_, err = reader.Lookup(ctx, reading, "f0")
+		must(t, err)
+
 		remover, _ := cl.mountWriteBehind(t)
 		removeTree(t, remover, top, "tree", func(dir cfs.Ino) bool {
 			a, err := remover.GetAttr(ctx, dir)
 			must(t, err)
-			inUse := dir == writing || dir == unlinking
+			inUse := dir == writing || dir == unlinking || dir == listing || dir == reading
 			if acquired := a.Owner == remover.Session(); inUse && acquired || dir == idle && !acquired {
 				t.Errorf("directory %d is in use: %v, and acquired: %v", dir, inUse, acquired)
 			}

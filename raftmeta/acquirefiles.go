@@ -9,8 +9,11 @@ import (
 
 // acquiresFiles reports whether a command asks for the exclusive leases of files, and does nothing
 // else. In any other command those operations have no effect.
-func acquiresFiles(c *cfs.Command) bool {
-	return len(c.Ops) > 0 && !slices.ContainsFunc(c.Ops, func(op cfs.Op) bool { return op.Kind != cfs.OpAcquireFile })
+func acquiresFiles(c *cfs.Command) bool { return hasOnly(c, cfs.OpAcquireFile) }
+
+// hasOnly reports whether a command has operations, and all are of one kind.
+func hasOnly(c *cfs.Command, kind cfs.OpKind) bool {
+	return len(c.Ops) > 0 && !slices.ContainsFunc(c.Ops, func(op cfs.Op) bool { return op.Kind != kind })
 }
 
 // acquireFiles marks the operations as Exclusive whose files no other session uses. It waits only

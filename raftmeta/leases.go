@@ -382,11 +382,16 @@ func (l *leases) look(ch *change) (f *found, sure bool, err error) {
 
 // takeLocked has the change acquire what it asks for, where nobody is in the way.
 func (ch *change) takeLocked() {
+	speculative := hasOnly(ch.cmd, cfs.OpAcquire)
 	for i := range ch.cmd.Ops {
 		if op := &ch.cmd.Ops[i]; op.Kind == cfs.OpAcquire {
-			if op.Hold {
+			switch {
+			case op.Hold:
 				op.Exclusive = ch.l.t.Slices.Take(ch.l.t, &ch.Change, op.Ino, ch.l.now())
-			} else {
+			case speculative && ch.l.t.HasOtherReader(ch.cmd.Session, op.Ino, ch.l.now()):
+				// The reader would have to wait for this session, and for 10 s if it stalls.
+				op.Exclusive = false
+			default:
 				op.Exclusive = ch.l.t.Take(&ch.Change, op.Ino, ch.l.now())
 			}
 			ch.takes = ch.takes || op.Exclusive

@@ -423,7 +423,7 @@ func (t *Table) Tell(g *Grant) bool {
 		return false
 	}
 	for _, r := range g.holds {
-		r.h.told = true
+		r.h.told, r.h.queried = true, true
 	}
 	return true
 }

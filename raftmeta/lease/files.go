@@ -7,8 +7,20 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// A session acquires the exclusive leases of existing files in batches, partly on speculation. So
-// this must cost the others little: a file that any of them uses is left out.
+// A session acquires the exclusive leases of existing files and directories in batches, partly on
+// speculation. So this must cost the others little: what any of them uses is left out.
+
+// HasOtherReader reports whether another session has listed a directory or looked up a name in it,
+// and still has that lease. Its age says nothing, because the leader does not see cached reads.
+func (t *Table) HasOtherReader(id cfs.SessionID, dir cfs.Ino, now time.Duration) bool {
+	reads := func(h *hold) bool { return h.queried && h.s.id != id && !h.detached() && !h.s.expired(now) }
+	for _, kind := range [...]Kind{List, Names} {
+		if e := t.keys[Key{Kind: kind, Ino: dir}]; e != nil && slices.ContainsFunc(e.holders, reads) {
+			return true
+		}
+	}
+	return false
+}
 
 // ReachFile begins the acquisition of a file. It recalls the other sessions' attributes, and asks
 // them whether they still have it open. It returns false if the file is too popular for that.

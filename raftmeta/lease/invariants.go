@@ -73,7 +73,7 @@ func (t *Table) verifyKeys() error {
 				detached++
 			}
 			listed := t.sessions[h.s.id] == h.s && h.s.of(k.Kind)[e] == h
-			if h.at != i || h.e != e || h.gone || listed == h.detached() {
+			if int(h.at) != i || h.e != e || h.gone || listed == h.detached() {
 				return fmt.Errorf("(3) %v and session %d disagree about a lease", k, h.s.id)
 			}
 			if k.Kind == Open && h.class != classOf(h.writes, h.aware) || i < e.start(h.class) || i >= e.start(h.class+1) {

@@ -66,7 +66,7 @@ func (h *hold) moveTo(c class) {
 	swapWith := func(at int32) {
 		other := e.holders[at]
 		e.holders[h.at], e.holders[at] = other, h
-		other.at, h.at = h.at, int(at)
+		other.at, h.at = h.at, at
 	}
 	for ; h.class < c; h.class++ {
 		e.classEnds[h.class]--

@@ -174,13 +174,14 @@ type entry struct {
 type hold struct {
 	s    *session
 	e    *entry
-	at   int    // in e.holders
 	seq  uint64 // what was read before it does not count
+	at   int32  // in e.holders
 	gone bool
 	told bool // the session may know of it
 	// contentOnly marks an Attr of which the session has kept only the content; see content.go.
 	contentOnly bool
 	earned      bool // an Attr that came with a change of the session
+	queried     bool // it has come with the answer to a query
 
 	// Of an Open; see setOpen.
 	writes     bool
@@ -403,7 +404,7 @@ func (s *session) of(k Kind) map[*entry]*hold {
 
 func (t *Table) addHold(s *session, e *entry) *hold {
 	t.seq++
-	h := &hold{s: s, e: e, at: len(e.holders), seq: t.seq, class: awareReader}
+	h := &hold{s: s, e: e, at: int32(len(e.holders)), seq: t.seq, class: awareReader}
 	e.holders = append(e.holders, h)
 	s.of(e.key.Kind)[e] = h
 	s.agesOf(e.key.Kind).push(h)
