@@ -399,7 +399,11 @@ func TestSyncs(t *testing.T) {
 		check(t, err)
 		_, err = f.Write(make([]byte, 4096))
 		check(t, err)
-		if m.count("sync") != i+2 {
+		if m.count("durable write") != i+1 {
+			t.Errorf("open flags %#x: %d durable writes, want %d", flags, m.count("durable write"), i+1)
+		}
+		// The kernel adds no fsync to a write that bypasses its page cache.
+		if flags&unix.O_DIRECT == 0 && m.count("sync") != i+2 {
 			t.Errorf("open flags %#x: %d syncs, want %d", flags, m.count("sync"), i+2)
 		}
 		check(t, f.Close())

@@ -691,6 +691,9 @@ func (f *memFile) Write(ctx context.Context, p []byte, off uint64) (int, error) 
 		return 0, err
 	}
 	defer f.m.mu.Unlock()
+	if f.flags&syscall.O_DSYNC != 0 {
+		f.m.calls["durable write"]++
+	}
 	if f.flags&syscall.O_APPEND != 0 {
 		off = f.n.attr.Size
 	}
