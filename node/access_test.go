@@ -170,6 +170,7 @@ const accessTable = `
 	wire trace              ----AS--
 	wire monitor            ----AS--
 	wire space              ----AS--
+	wire use                ----AS--
 	wire bench              ----AS--
 	wire raft               -----S--
 	wire snapshot           -----S--
@@ -326,6 +327,8 @@ const accessTable = `
 	op set_mute             --------
 	op merge_policy         --------
 	op replay               --------
+	op note_use_gap         --------
+	op mark_overdue         --------
 	op replicate            -----S--
 	op merge                -----S--
 	op stage                -----S--
