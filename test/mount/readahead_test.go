@@ -35,7 +35,8 @@ func TestReadAheadOfMappings(t *testing.T) {
 		{"less", "read_ahead=16KiB", unix.MADV_NORMAL, 4 * kib, 4 * kib, 16 * kib, 1},
 		{"more", "read_ahead=2MiB", unix.MADV_NORMAL, 4 * kib, 2 * mib, 2 * mib, 4},
 		{"record", "", unix.MADV_RANDOM, 110_000, 110_000, 220_000, 6},
-		{"scan", "", unix.MADV_NORMAL, size / samples, size / samples, size / samples, 6},
+		// The kernel may reclaim a page that it has read ahead, and then asks for it again.
+		{"scan", "", unix.MADV_NORMAL, size / samples, size / samples, size/samples + 8*kib, 6},
 	} {
 		m := harness.Mount(t, c, test.name, "-o", test.options)
 		f := posixcheck.Open(t, m.Point+"/f", unix.O_RDONLY, 0)
