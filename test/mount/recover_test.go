@@ -169,10 +169,8 @@ func TestMountOutlivesItsDaemon(t *testing.T) {
 		next()
 		m.wantRead(f, data)
 		read, change := <-statfs, <-chmod
-		var major, minor int
-		_, _ = fmt.Sscanf(harness.Output(t, "uname", "-r"), "%d.%d", &major, &minor)
 		// The daemon may not have read the change. Before Linux 6.9, the calls only have to return.
-		if t.Log(read, change); major*100+minor >= 609 && (read != nil || change != nil && !errors.Is(change, unix.EIO)) {
+		if t.Log(read, change); kernelAtLeast(t, 6, 9) && (read != nil || change != nil && !errors.Is(change, unix.EIO)) {
 			t.Errorf("statfs: %v; chmod: %v", read, change)
 		}
 	})

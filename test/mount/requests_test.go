@@ -116,6 +116,9 @@ func checkDataset(t *testing.T, c *cluster.Cluster, a, b *cluster.Mount, size, r
 	t.Run("ingest", func(t *testing.T) {
 		dir := posixcheck.DirFD(t, a.Point+path)
 		limits := requests{"lookup": 1, "create": 1, "getxattr": 1, "write": 1, "flush": 1}
+		if !kernelAtLeast(t, 7, 3) {
+			limits["getattr"] = 1 // A create makes these kernels forget the directory's permissions.
+		}
 		wantRequests(t, "ingest", a, 0, limits, func(i int) error { return writeSample(dir, i, size) })
 	})
 	harness.Remount(t, a) // Return the exclusive leases.
@@ -176,11 +179,13 @@ func checkStrides(t *testing.T, a, b *cluster.Mount) {
 }
 
 // hasDirectMaps reports whether write-shared files bypass the page cache (Linux 6.6).
-func hasDirectMaps(t *testing.T) bool {
-	var major, minor int
-	_, err := fmt.Sscanf(harness.Output(t, "uname", "-r"), "%d.%d", &major, &minor)
+func hasDirectMaps(t *testing.T) bool { return kernelAtLeast(t, 6, 6) }
+
+func kernelAtLeast(t *testing.T, major, minor int) bool {
+	var gotMajor, gotMinor int
+	_, err := fmt.Sscanf(harness.Output(t, "uname", "-r"), "%d.%d", &gotMajor, &gotMinor)
 	must(t, err)
-	return major > 6 || major == 6 && minor >= 6
+	return gotMajor > major || gotMajor == major && gotMinor >= minor
 }
 
 // checkSharedDirectory alternates between two mounts, so that each change invalidates the

@@ -2,7 +2,6 @@ package mount
 
 import (
 	"errors"
-	"fmt"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -30,10 +29,7 @@ func TestBatchedReadsOutliveTheirDaemon(t *testing.T) {
 	r := newBlockReader(t, m.point+"/plain", data)
 	// With a latency, the count does not depend on the speed of the machine.
 	must(t, c.Fault(1, cluster.FaultSlowReads, 10*time.Millisecond))
-	var major, minor int
-	_, err := fmt.Sscanf(harness.Output(t, "uname", "-r"), "%d.%d", &major, &minor)
-	must(t, err)
-	resends := major*100+minor >= 609
+	resends := kernelAtLeast(t, 6, 9)
 	requests := func() float64 {
 		samples, err := scrape.Read(t.Context(), c.MetricsAddrs()[0], "")
 		must(t, err)
