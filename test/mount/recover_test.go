@@ -169,8 +169,9 @@ func TestMountOutlivesItsDaemon(t *testing.T) {
 		next()
 		m.wantRead(f, data)
 		read, change := <-statfs, <-chmod
+		t.Log(read, change)
 		// The daemon may not have read the change. Before Linux 6.9, the calls only have to return.
-		if t.Log(read, change); kernelAtLeast(t, 6, 9) && (read != nil || change != nil && !errors.Is(change, unix.EIO)) {
+		if kernelAtLeast(t, 6, 9) && (read != nil || change != nil && !errors.Is(change, unix.EIO)) {
 			t.Errorf("statfs: %v; chmod: %v", read, change)
 		}
 	})
