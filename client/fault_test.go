@@ -132,6 +132,23 @@ func testReadsReconstruct(t *testing.T) {
 	}
 }
 
+// Two corrupt shards in the same rows of a stripe are both detected and reconstructed. The fault is
+// in the replies, so no repair ends it during the read.
+func TestTwoCorruptShards(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		cl := newCluster(t, sixDevices)
+		data := randomBytes(7, 4*cfs.MaxShardSize)
+		shards := cl.dataShards(put(t, cl.mount(t), "f", data))
+		cl.corruptShard(shards[0])
+		cl.corruptShard(shards[1])
+		c := cl.mount(t)
+		check(t, c, "f", data)
+		if s := c.Stats(); s.CRCFailures() < 2 || s.ShardsReconstructed() != 2 {
+			t.Errorf("%d checksum failures and %d reconstructed shards, want at least 2, and 2", s.CRCFailures(), s.ShardsReconstructed())
+		}
+	})
+}
+
 // TestFreedStripe: a reader with old extents gets the new bytes, though a device that
 // held the old ones is down at the same time.
 func TestFreedStripe(t *testing.T) {

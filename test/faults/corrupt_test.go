@@ -53,6 +53,7 @@ func TestCorruptShardsAreReconstructed(t *testing.T) {
 	if harness.InIdleChild(t) {
 		return
 	}
+	t.Setenv("CLAUDEFS_NO_HEDGE", "1") // A hedge that wins does not see the corruption.
 	const devices = 2
 	c := harness.Start(t, func(s *cluster.Spec) { s.Devices = devices })
 	m := harness.Mount(t, c, "mnt")
@@ -112,17 +113,24 @@ func TestCorruptShardsAreReconstructed(t *testing.T) {
 	if failures < len(bad) || reconstructed < len(bad) {
 		t.Errorf("%d CRC failures and %d reconstructed shards were counted for %d corrupt shards", failures, reconstructed, len(bad))
 	}
-	testkit.Eventually(t, "what a reader reported is repaired", func() bool {
-		failures, _ = readBack("after the repair", 0)
-		return failures == 0
-	})
+	awaitRepair := func(file int) {
+		t.Helper()
+		testkit.Eventually(t, "what a reader reported is repaired", func() bool {
+			failures, reconstructed := readBack("after the repair", file)
+			return failures == 0 && reconstructed == 0
+		})
+	}
+	awaitRepair(0)
 
-	// Two in the same rows of a stripe: as much as 4+2 bears.
+	// Two in the same rows of a stripe: as much as 4+2 bears. The repair of the first shard finds
+	// the second, and may mend it before the reader gets there. The client's TestTwoCorruptShards
+	// has the counts without repairs.
 	corrupt(shards[perFile].first, shards[perFile+1].first)
 	failures, reconstructed = readBack("two corrupt shards in one stripe", 1)
-	if failures < 2 || reconstructed < 2 {
+	if failures == 0 || reconstructed == 0 {
 		t.Errorf("%d CRC failures and %d reconstructed shards were counted for two corrupt shards", failures, reconstructed)
 	}
+	awaitRepair(1)
 
 	// Three are one too many: an error then, and never wrong bytes.
 	corrupt(shards[2*perFile].first, shards[2*perFile+1].first, shards[2*perFile+2].first)
