@@ -23,8 +23,8 @@ const statsHelp = `Shows what your job has asked of the mount that PATH is in, b
 The job is the Slurm job, pod or systemd unit in which this command runs.
 
 Without --interval, it prints the totals since the job's first request. An epilogue that runs
-outside the job names it with --job, such as slurm:1234. Only root can name other users' jobs. A job
-that the mount does not know has totals of zero.
+outside the job names it with --job, such as slurm:1234. Root can name any job, and gets totals of
+zero for one that has not used this mount. Other users can name only their own jobs that have.
 
 Reads and lookups that the kernel serves from its own caches are not counted.`
 
