@@ -158,10 +158,11 @@ func (n *inode) noteRead(at time.Time, onlyPossible bool) {
 	a := n.overlayLocked()
 	n.mu.Unlock()
 	a.Ino = n.ino
-	n.c.noteRead(&a, at, onlyPossible)
+	n.c.noteRead(a, at, onlyPossible)
 }
 
-func (c *Client) noteRead(a *cfs.Attr, at time.Time, onlyPossible bool) {
+func (c *Client) noteRead(a cfs.Attr, at time.Time, onlyPossible bool) {
+	a = c.local.accesses.over(a) // An earlier read counts before its commit too.
 	ns := at.UnixNano()
 	if c.cfg.NoAtime || !a.AtimeDue(ns) || onlyPossible && ns-max(a.AtimeNS, a.CtimeNS) < int64(use.Relatime) {
 		return

@@ -47,7 +47,7 @@ func (c *Client) registerKeep(ctx context.Context, i cfs.Ino) error {
 	if a.Attr.Nlink == 0 && !c.keeps.holds(i) {
 		return cfs.E("keep", cfs.Stale, nil)
 	}
-	c.noteRead(&a.Attr, time.Now(), true) // The gateway's client may read from its own cache.
+	c.noteRead(a.Attr, time.Now(), true) // The gateway's client may read from its own cache.
 	return nil
 }
 
