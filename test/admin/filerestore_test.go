@@ -76,6 +76,9 @@ func TestFileBackupRestoresLongList(t *testing.T) {
 	needRestic(t)
 	c, repo, list := harness.Start(t, oneServer), t.TempDir(), filepath.Join(t.TempDir(), "list")
 	m, cli := harness.Mount(t, c, "mnt"), backupCLI{t, c, *resticFlag}
+	// The command serves the mount that it writes to. With one CPU, it hangs for certain if a call
+	// waits for that mount without giving the CPU up.
+	t.Setenv("GOMAXPROCS", "1")
 	dir := m.Point + "/p"
 	must(t, os.Mkdir(dir, 0o755))
 	writeBackupTree(t, dir)

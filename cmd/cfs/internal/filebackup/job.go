@@ -126,7 +126,8 @@ func removeRunDir(dir string) error {
 var errMountLost = errors.New("the temporary mount was removed while restic was running")
 
 // withMount calls f while a directory of the cluster is mounted at filesName. It returns
-// errMountLost if the mount did not last until f returned.
+// errMountLost if the mount did not last until f returned. This process serves the mount, so f must
+// not open its regular files with package os: see createUnpolled.
 func (r *run) withMount(opt fuse.Options, f func() error) error {
 	point := filepath.Join(r.dir, filesName)
 	server, err := fuse.Mount(fuse.Config{

@@ -219,7 +219,7 @@ func (c *listCopier) copyFile(name string, info fs.FileInfo) error {
 		return err
 	}
 	defer src.Close()
-	dst, err := c.to.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	dst, err := createUnpolled(c.to, name)
 	if err != nil {
 		return err
 	}
@@ -227,6 +227,22 @@ func (c *listCopier) copyFile(name string, info fs.FileInfo) error {
 		err = copyAttrs(dst, src)
 	}
 	return errors.Join(err, dst.Close())
+}
+
+// createUnpolled creates a file in a mount that this process serves. Package os would add the file
+// to the runtime's poller. The kernel then asks the mount about it while the calling thread keeps
+// its CPU and the poller's lock, and no goroutine may be left to answer.
+func createUnpolled(root *os.Root, name string) (*os.File, error) {
+	dir, err := root.OpenFile(path.Dir(name), unix.O_PATH|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	fd, err := unix.Openat(int(dir.Fd()), path.Base(name), unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600)
+	if err != nil {
+		return nil, &fs.PathError{Op: "create", Path: name, Err: err}
+	}
+	return os.NewFile(uintptr(fd), name), nil
 }
 
 func (c *listCopier) createDir(dir string) error {
