@@ -95,7 +95,7 @@ func TestFileBackupRestoresLostFiles(t *testing.T) {
 	}
 	adviceOf(t, c, cfsadmin.Healthy, "")
 	harness.WantText(t, harness.Admin(t, c, "lost"), "Lost: 0 live files, and 0 files in snapshots")
-	harness.Shell(t, reference, fmt.Sprintf("for f in . data weights; do touch -r %s/p/$f $f; done", m.Point))
+	harness.Shell(t, reference, fmt.Sprintf("for f in . data moved weights; do touch -r %s/p/$f $f; done", m.Point))
 	wantSameTree(t, reference, reader+"/p")
 	cli.ok(nil, restore...)
 }
