@@ -239,7 +239,8 @@ func TestFileBackupFailures(t *testing.T) {
 	cli.before("pwd >"+killedDir+"; kill -9 $PPID; exit").fails("killed", "create", dir, repo)
 	wantSnapshots := func(n int) {
 		t.Helper()
-		if list := harness.Admin(t, c, "snapshot", "list"); strings.Count(list, " cfs-backup-") != n { // The name of its mount has the prefix too.
+		// The space leaves out the name of a snapshot's mount, which has the prefix too.
+		if list := harness.Admin(t, c, "snapshot", "list"); strings.Count(list, " cfs-backup-") != n {
 			t.Fatalf("want %d snapshots:\n%s", n, list)
 		}
 	}
