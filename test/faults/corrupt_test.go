@@ -123,7 +123,7 @@ func TestCorruptShardsAreReconstructed(t *testing.T) {
 	awaitRepair(0)
 
 	// Two in the same rows of a stripe: as much as 4+2 bears. The repair of the first shard finds
-	// the second, and may mend it before the reader gets there. The client's TestTwoCorruptShards
+	// the second, and may repair it before the reader gets there. TestTwoCorruptShards in client
 	// has the counts without repairs.
 	corrupt(shards[perFile].first, shards[perFile+1].first)
 	failures, reconstructed = readBack("two corrupt shards in one stripe", 1)
