@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"runtime"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -241,7 +240,7 @@ func TestDirectIO(t *testing.T) {
 func TestDirectOverwritesOverlap(t *testing.T) {
 	m := newMemFS()
 	m.alone = true
-	dir, s := mounted(t, m)
+	dir, s := mountedWith(t, m, Options{Stream: true})
 	if !s.fs.directMaps {
 		t.Skip("needs Linux 6.6")
 	}
@@ -254,22 +253,7 @@ func TestDirectOverwritesOverlap(t *testing.T) {
 	// The first write has the kernel look for capabilities, which it does under the exclusive lock.
 	_, err = f.WriteAt(want[:1], 0)
 	check(t, err)
-	var arrived atomic.Int32
-	all := make(chan struct{})
-	m.before.Store(new(func(_ context.Context, call string, _ cfs.Ino) error {
-		if call != "write" {
-			return nil
-		}
-		if arrived.Add(1) == writers {
-			close(all)
-		}
-		select {
-		case <-all:
-			return nil
-		case <-time.After(10 * time.Second):
-			return errors.New("the other write has not started")
-		}
-	}))
+	requireOverlap(m, "write", writers)
 	var writing sync.WaitGroup
 	for i := range writers {
 		writing.Go(func() {

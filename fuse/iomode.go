@@ -19,10 +19,17 @@ import (
 // handle bypasses it even if the file is not shared yet: the mode cannot change later. Before Linux
 // 6.6 such a handle cannot be mapped with MAP_SHARED, so there all others use the page cache.
 //
-// A writer with O_DIRECT bypasses it anyway, and the kernel overlaps its writes only in this mode.
+// O_DIRECT does not select that mode. In it, the kernel sends the parts of one large call one after
+// the other, so each would wait for a round trip to the servers.
 func (fs *fileSystem) unpinned(i cfs.Ino, flags uint32) kernel.IOMode {
-	direct := fs.strict || fs.stream || flags&syscall.O_DIRECT != 0 && flags&syscall.O_ACCMODE != syscall.O_RDONLY
-	if isAppender(flags) || fs.directMaps && (direct || !fs.CachesPages(i) || flags&syscall.O_TRUNC != 0 && fs.Shared(i)) {
+	if isAppender(flags) {
+		return kernel.IOShared
+	}
+	if !fs.directMaps {
+		return kernel.IOCached
+	}
+	truncatesShared := flags&syscall.O_TRUNC != 0 && fs.Shared(i)
+	if fs.strict || fs.stream || truncatesShared || !fs.CachesPages(i) {
 		return kernel.IOShared
 	}
 	return kernel.IOCached
