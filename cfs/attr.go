@@ -105,4 +105,14 @@ type Dirent struct {
 
 	// NoXattrs is set with Attr if the inode is known to have no extended attributes.
 	NoXattrs bool
+	// ACLs is filled in with Attr for Query.WithACLs, unless NoXattrs is set.
+	ACLs ACLs
+}
+
+// ACLs are the POSIX ACLs of an inode, encoded as in its extended attributes. A string is empty if
+// the inode has no such ACL.
+type ACLs struct {
+	// Known is false if the server has left the ACLs out.
+	Known           bool
+	Access, Default string
 }

@@ -181,6 +181,9 @@ type Query struct {
 	// RecallIdle makes QueryReadDir recall other sessions' exclusive leases on the listed inodes
 	// that they do not have open. An inode under such a lease is listed without attributes.
 	RecallIdle bool
+	// WithACLs adds ACLs to the attributes in the answer to QueryLookup, QueryGetAttr, QueryGetXattr
+	// and QueryReadDir. An older server ignores it.
+	WithACLs bool
 	// ExportRoot, if set, extends QueryLookup and QueryReadDir to a directory's past in the
 	// snapshots of its ancestors. A lookup is Access unless Cred may search the path in the
 	// snapshot, and that path lies within this directory. The answer is not leased.
@@ -327,6 +330,8 @@ type Answer struct {
 	ByCookie bool
 	// NoXattrs is set by a lookup with Query.OpenListed if the inode has no extended attributes.
 	NoXattrs bool
+	// ACLs are those of Attr, for Query.WithACLs.
+	ACLs ACLs
 	// Relayed is set if inline Extents stand in for stripes that a confined client may not open.
 	Relayed bool
 

@@ -10,7 +10,8 @@ import (
 	"github.com/claudefs/claudefs/perm"
 )
 
-// inheritedACLs are all extended attributes of a new inode. They are never modified.
+// inheritedACLs are the ACLs of an inode. They are all extended attributes of a new one, and are
+// never modified.
 type inheritedACLs struct {
 	access    perm.ACL // nil if the mode says it all; the entries for the mode may be outdated
 	inherited perm.ACL // a directory's default ACL, or nil

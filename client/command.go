@@ -220,8 +220,13 @@ func (c *Client) askWithLeases(ctx context.Context, q *cfs.Query) (*cfs.Answer, 
 	asked := c.cache.Clock() // first, so that a recall in the new generation counts
 	st := c.leases.State()
 	q.Session, q.Epoch = st.Session, st.Epoch
+	q.WithACLs = c.wantsACLs(q)
 	a, err := c.ask(ctx, q)
-	return a, metacache.Grant{LeaseGen: st.LeaseGen, Clock: asked}.If(a != nil && a.Leased && st.Epoch != 0), err
+	g := metacache.Grant{LeaseGen: st.LeaseGen, Clock: asked}.If(a != nil && a.Leased && st.Epoch != 0)
+	if q.WithACLs && a != nil {
+		c.cacheACLs(a, g)
+	}
+	return a, g, err
 }
 
 // ask sends a query after the queued operations that it depends on; see session.Conn.Query.

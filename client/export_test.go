@@ -59,6 +59,9 @@ func EvictAttr(c *Client, i cfs.Ino)                { c.cache.EvictAttr(i) }
 func EvictName(c *Client, dir cfs.Ino, name string) { c.cache.EvictName(dir, name) }
 func EvictListing(c *Client, dir cfs.Ino)           { c.cache.EvictListing(dir) }
 
+// ProbeKept serves the leader's question whether a file is still kept.
+func ProbeKept(c *Client, i cfs.Ino) { c.probeKept(i) }
+
 func OutcomeUnknown(f *File) bool { return f.c.cache.OutcomeUnknown(f.n.ino) }
 
 func CachedName(c *Client, dir cfs.Ino, name string) (cfs.Ino, bool) { return c.local.name(dir, name) }

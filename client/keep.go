@@ -34,21 +34,38 @@ func (c *Client) Keep(ctx context.Context, i cfs.Ino) (release func(), err error
 	return release, nil
 }
 
+// registerKeep makes sure that the leader asks this session before the file loses a name.
 func (c *Client) registerKeep(ctx context.Context, i cfs.Ino) error {
 	// The leader does not ask a session about its own removals.
 	if err := c.removals.wait(ctx, i); err != nil {
 		return err
 	}
-	a, g, err := c.askLeased(ctx, &cfs.Query{Kind: cfs.QueryGetAttr, Ino: i, Open: true})
-	if err != nil {
-		return err
+	attr, ok := c.local.keptAttr(i)
+	if !ok {
+		a, g, err := c.askLeased(ctx, &cfs.Query{Kind: cfs.QueryGetAttr, Ino: i, Open: true})
+		if err != nil {
+			return err
+		}
+		attr = a.Attr
+		c.cache.PutAttr(&attr, g)
+		c.cache.PutKept(i, g)
 	}
-	c.cache.PutAttr(&a.Attr, g)
-	if a.Attr.Nlink == 0 && !c.keeps.holds(i) {
+	if attr.Nlink == 0 && !c.keeps.holds(i) {
 		return cfs.E("keep", cfs.Stale, nil)
 	}
-	c.noteRead(a.Attr, time.Now(), true) // The gateway's client may read from its own cache.
+	c.noteRead(attr, time.Now(), true) // The gateway's client may read from its own cache.
 	return nil
+}
+
+// keptAttr returns the attributes of a file if the leader still has the record of an earlier Keep.
+//
+// Releases are not reported, so the leader drops that record only with the lease epoch, or after
+// it has asked whether the file is kept. Such a question ends the cached record before it looks
+// at keptFiles, and Keep adds the file there before it looks at the cache. So one sees the other.
+func (v *localView) keptAttr(i cfs.Ino) (cfs.Attr, bool) {
+	st := v.leases.State()
+	a, ok := v.attr(i)
+	return a, ok && v.cache.Kept(i, st.LeaseGen) && v.leases.Now() < st.ReadUntil
 }
 
 // Keeps reports whether a call of Keep is in effect for a file.
@@ -66,6 +83,7 @@ func (c *Client) holdIfKept(i cfs.Ino) {
 
 // probeKept answers whether a file is still kept.
 func (c *Client) probeKept(i cfs.Ino) wire.AckKind {
+	c.cache.RecallAttr(i) // After the answer "closed", the next Keep must ask the leader again.
 	if c.keeps.has(i) {
 		return wire.AckOpen
 	}

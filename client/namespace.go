@@ -236,6 +236,7 @@ func (c *Client) commitCreate(ctx context.Context, cred cfs.Cred, op cfs.Op) (cf
 	if err == nil {
 		if created { // Others may have ignored an older lease during an absence.
 			c.exclusive.adopt(s, &cfs.Result{Attr: a}, op.Dir, g, op.Exclusive)
+			c.local.deriveACLs(op.Dir, a, g)
 		}
 		if c.hasQuotas() {
 			c.budgets.spend(account{a.Volume, c.ownersIn(&a)}, cfs.Room{Inodes: 1})

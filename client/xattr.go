@@ -23,6 +23,14 @@ func (c *Client) GetXattr(ctx context.Context, i cfs.Ino, name string) ([]byte, 
 	if known || name == perm.CapabilityXattr && c.inodes.has(i, coherence.NoPrivileges) {
 		return nil, cfs.E("get xattr", cfs.NoAttr, nil)
 	}
+	if c.fetchACLs.Load() && isACL(name) {
+		switch value, ok := c.local.leasedACL(i, name); {
+		case value != nil:
+			return value, nil
+		case ok:
+			return nil, cfs.E("get xattr", cfs.NoAttr, nil)
+		}
+	}
 	v, err := c.cachedValue(ctx, metacache.ValueKey{Ino: i, Kind: cfs.QueryGetXattr, Name: name})
 	return bytes.Clone(v.Bytes), err
 }

@@ -29,6 +29,7 @@ func New(ctx context.Context, c *client.Client, e Export) (*FS, error) {
 	if err := e.check(); err != nil {
 		return nil, err
 	}
+	c.FetchACLs() // Permission checks and PlainMode need them for most inodes.
 	whole := &FS{c: c, root: cfs.RootIno}
 	root, err := whole.resolve(ctx, cfs.Cred{}, e.Path+"/", 0)
 	if err != nil {

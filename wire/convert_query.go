@@ -18,7 +18,7 @@ func QueryToPB(q *cfs.Query) *wirepb.Query {
 		Uid: q.Cred.UID, Gid: q.Cred.GID, Groups: q.Cred.Groups, Enforce: q.Cred.Enforce,
 		Ahead: list(q.Ahead, func(i cfs.Ino) uint64 { return uint64(i) }), OpenListed: q.OpenListed,
 		Names: list(q.Names, nameToPB), Snapshot: q.Snapshot, Inos: list(q.Inos, func(i cfs.Ino) uint64 { return uint64(i) }),
-		Pgs: list(q.PGs, func(id cfs.PGID) uint32 { return uint32(id) }),
+		Pgs: list(q.PGs, func(id cfs.PGID) uint32 { return uint32(id) }), WithAcls: q.WithACLs,
 	}
 }
 
@@ -36,8 +36,8 @@ func QueryFromPB(m *wirepb.Query) (*cfs.Query, error) {
 	q := &cfs.Query{
 		Kind: cfs.QueryKind(r.narrow8("query kind", m.GetKind())), Ino: cfs.Ino(m.GetIno()), Dir: cfs.Ino(m.GetDir()),
 		Off: m.GetOff(), End: m.GetEnd(), Limit: m.GetLimit(), WithAttrs: m.GetWithAttrs(), ByCookie: m.GetByCookie(), RecallIdle: m.GetRecallIdle(),
-		ExportRoot: cfs.Ino(m.GetExportRoot()),
-		PG:         cfs.PGID(m.GetPg()), Stripe: stripeID(m.GetStripeSession(), m.GetStripeCounter()),
+		ExportRoot: cfs.Ino(m.GetExportRoot()), WithACLs: m.GetWithAcls(),
+		PG: cfs.PGID(m.GetPg()), Stripe: stripeID(m.GetStripeSession(), m.GetStripeCounter()),
 		Stripes: list(m.GetStripes(), stripeRefFromPB), BeforeNS: m.GetBeforeNs(),
 		Session: cfs.SessionID(m.GetSession()), Epoch: m.GetEpoch(), Open: m.GetOpen(), Write: m.GetWrite(), Lock: r.lock(m.GetLock()),
 		Index: m.GetIndex(), WaitMS: m.GetWaitMs(),
@@ -70,6 +70,7 @@ func AnswerToPB(a *cfs.Answer) *wirepb.Answer {
 		Entries: list(a.Entries, direntToPB),
 		Extents: list(a.Extents, extentToPB),
 		Statfs:  StatfsToPB(&a.Statfs),
+		Acls:    aclsToPB(a.ACLs),
 		Freed: list(a.Freed, func(f cfs.Freed) *wirepb.Freed {
 			return &wirepb.Freed{Pos: f.Pos, Pg: uint32(f.PG), StripeSession: uint64(f.Stripe.Session), StripeCounter: f.Stripe.Counter}
 		}),
@@ -111,6 +112,7 @@ func AnswerFromPB(m *wirepb.Answer) (*cfs.Answer, error) {
 		Entries: list(m.GetEntries(), r.dirent),
 		Extents: list(m.GetExtents(), r.extent),
 		Statfs:  StatfsFromPB(m.GetStatfs()),
+		ACLs:    r.acls(m.GetAcls()),
 		Freed: list(m.GetFreed(), func(f *wirepb.Freed) cfs.Freed {
 			return cfs.Freed{Pos: f.GetPos(), PG: cfs.PGID(f.GetPg()), Stripe: cfs.StripeID{Session: cfs.SessionID(f.GetStripeSession()), Counter: f.GetStripeCounter()}}
 		}),
@@ -144,7 +146,7 @@ func AnswerFromPB(m *wirepb.Answer) (*cfs.Answer, error) {
 }
 
 func direntToPB(d cfs.Dirent) *wirepb.Dirent {
-	m := &wirepb.Dirent{Name: nameToPB(d.Name), Ino: uint64(d.Ino), Mode: d.Mode, NoXattrs: d.NoXattrs}
+	m := &wirepb.Dirent{Name: nameToPB(d.Name), Ino: uint64(d.Ino), Mode: d.Mode, NoXattrs: d.NoXattrs, Acls: aclsToPB(d.ACLs)}
 	if d.Attr != nil {
 		m.Attr = AttrToPB(d.Attr)
 	}
@@ -152,12 +154,29 @@ func direntToPB(d cfs.Dirent) *wirepb.Dirent {
 }
 
 func (r *refusal) dirent(m *wirepb.Dirent) cfs.Dirent {
-	d := cfs.Dirent{Name: r.entry("entry name", m.GetName()), Ino: cfs.Ino(m.GetIno()), Mode: m.GetMode(), NoXattrs: m.GetNoXattrs()}
+	d := cfs.Dirent{Name: r.entry("entry name", m.GetName()), Ino: cfs.Ino(m.GetIno()), Mode: m.GetMode(), NoXattrs: m.GetNoXattrs(), ACLs: r.acls(m.GetAcls())}
 	if m.GetAttr() != nil {
 		a := AttrFromPB(m.GetAttr())
 		d.Attr = &a
 	}
 	return d
+}
+
+func aclsToPB(a cfs.ACLs) *wirepb.ACLs {
+	if !a.Known {
+		return nil
+	}
+	return &wirepb.ACLs{AccessAcl: []byte(a.Access), DefaultAcl: []byte(a.Default)}
+}
+
+func (r *refusal) acls(m *wirepb.ACLs) cfs.ACLs {
+	if m == nil {
+		return cfs.ACLs{}
+	}
+	if size := max(len(m.AccessAcl), len(m.DefaultAcl)); size > cfs.MaxXattrValue {
+		r.check(false, "an ACL of %d bytes exceeds the limit of %d", size, cfs.MaxXattrValue)
+	}
+	return cfs.ACLs{Known: true, Access: string(m.AccessAcl), Default: string(m.DefaultAcl)}
 }
 
 func stripeID(session, counter uint64) cfs.StripeID {

@@ -19,6 +19,22 @@ func (vw *view) acl(i cfs.Ino, name string) (perm.ACL, cfs.Kind) {
 	return a, cfs.KindOK
 }
 
+// requestedACLs returns the ACLs of an inode if the query asks for them. Reading an ACL needs no
+// permission beyond that for the attributes.
+func (vw *view) requestedACLs(q *cfs.Query, n *schema.Inode) cfs.ACLs {
+	if !q.WithACLs {
+		return cfs.ACLs{}
+	}
+	acls := cfs.ACLs{Known: true}
+	if n.Flags&schema.HasACL != 0 {
+		acls.Access = string(vw.xattr(n.Ino, cfs.XattrACLAccess))
+	}
+	if n.Flags&schema.HasDefaultACL != 0 {
+		acls.Default = string(vw.xattr(n.Ino, cfs.XattrACLDefault))
+	}
+	return acls
+}
+
 // storeACL stores an ACL, or takes it away where it is nil.
 func (t *tx) storeACL(n *schema.Inode, name string, a perm.ACL) {
 	if a == nil {

@@ -105,15 +105,15 @@ func (qr *querier) readNamespace(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 	case cfs.QueryLookup:
 		return qr.lookup(q, a)
 	case cfs.QueryGetAttr:
-		return qr.getAttr(q.Ino, a)
+		return qr.getAttr(q, a)
 	case cfs.QueryReadDir:
 		return qr.readDir(q, a)
 	case cfs.QueryReadlink:
-		return qr.readlink(q.Ino, a)
+		return qr.readlink(q, a)
 	case cfs.QueryGetXattr:
 		return qr.getXattr(q, a)
 	case cfs.QueryListXattr:
-		return qr.listXattr(q.Ino, a)
+		return qr.listXattr(q, a)
 	case cfs.QueryExtents:
 		return qr.extents(q, a)
 	}
@@ -141,12 +141,12 @@ func listLimit(n uint32) int {
 	return int(n)
 }
 
-func (qr *querier) getAttr(i cfs.Ino, a *cfs.Answer) cfs.Kind {
-	n, ok := qr.inode(i)
+func (qr *querier) getAttr(q *cfs.Query, a *cfs.Answer) cfs.Kind {
+	n, ok := qr.inode(q.Ino)
 	if !ok {
 		return cfs.Stale
 	}
-	a.Attr = n.Attr
+	a.Attr, a.ACLs = n.Attr, qr.requestedACLs(q, n)
 	return cfs.KindOK
 }
 
@@ -194,14 +194,15 @@ func (qr *querier) lookup(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 		return k
 	}
 	a.Attr, a.NoXattrs = n.Attr, q.OpenListed > 0 && !qr.inodeHasXattrs(n, n.Ino)
+	a.ACLs = qr.requestedACLs(q, n)
 	return cfs.KindOK
 }
 
-func (qr *querier) readlink(i cfs.Ino, a *cfs.Answer) cfs.Kind {
-	if k := qr.getAttr(i, a); k != cfs.KindOK {
+func (qr *querier) readlink(q *cfs.Query, a *cfs.Answer) cfs.Kind {
+	if k := qr.getAttr(q, a); k != cfs.KindOK {
 		return k
 	}
-	v, ok := txn.Load(&qr.View, schema.TargetKey(i), schema.DecodeBytes)
+	v, ok := txn.Load(&qr.View, schema.TargetKey(q.Ino), schema.DecodeBytes)
 	if !ok {
 		return cfs.Invalid
 	}
@@ -220,7 +221,7 @@ func (qr *querier) getXattr(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 	if k := qr.mayXattr(n, q.Name, mayRead); k != cfs.KindOK {
 		return k
 	}
-	a.Attr = n.Attr
+	a.Attr, a.ACLs = n.Attr, qr.requestedACLs(q, n)
 	v, ok := txn.Load(&qr.View, schema.XattrKey(q.Ino, q.Name), schema.DecodeBytes)
 	if !ok {
 		return cfs.NoAttr
@@ -229,11 +230,11 @@ func (qr *querier) getXattr(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 	return cfs.KindOK
 }
 
-func (qr *querier) listXattr(i cfs.Ino, a *cfs.Answer) cfs.Kind {
-	if k := qr.getAttr(i, a); k != cfs.KindOK {
+func (qr *querier) listXattr(q *cfs.Query, a *cfs.Answer) cfs.Kind {
+	if k := qr.getAttr(q, a); k != cfs.KindOK {
 		return k
 	}
-	prefix := schema.Key(schema.PrefixXattr, uint64(i))
+	prefix := schema.Key(schema.PrefixXattr, uint64(q.Ino))
 	qr.Scan(prefix, schema.After(prefix), func(k, _ []byte) bool {
 		if name := string(k[len(prefix):]); name != cfs.XattrDigest && perm.XattrVisible(qr.caller(), name) {
 			a.Names = append(a.Names, name)

@@ -27,7 +27,7 @@ func (qr *querier) readDir(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 		qr.scanEntries(q, a)
 	}
 	if q.WithAttrs && search {
-		qr.addAttrs(a.Entries)
+		qr.addAttrs(q, a.Entries)
 	}
 	return cfs.KindOK
 }
@@ -66,14 +66,19 @@ func (qr *querier) scanEntries(q *cfs.Query, a *cfs.Answer) {
 	})
 }
 
+// maxListingACLBytes bounds the ACLs that one listing reads and returns. It has room for ACLs of
+// 127 entries on every file of a full page. The client must ask for those that are left out.
+const maxListingACLBytes = 1 << 20
+
 // addAttrs fills in the entries' attributes, and marks those without extended attributes. It reads
 // in inode order, so that one seek covers a whole run of inodes that have none.
-func (qr *querier) addAttrs(entries []cfs.Dirent) {
+func (qr *querier) addAttrs(q *cfs.Query, entries []cfs.Dirent) {
 	sorted := make([]*cfs.Dirent, len(entries))
 	for i := range entries {
 		sorted[i] = &entries[i]
 	}
 	slices.SortFunc(sorted, func(a, b *cfs.Dirent) int { return cmp.Compare(a.Ino, b.Ino) })
+	aclBytes := 0
 	for _, e := range sorted {
 		n, ok := qr.inode(e.Ino)
 		if !ok {
@@ -81,6 +86,10 @@ func (qr *querier) addAttrs(entries []cfs.Dirent) {
 			return
 		}
 		e.Attr, e.NoXattrs = &n.Attr, !qr.inodeHasXattrs(n, sorted[len(sorted)-1].Ino)
+		if !e.NoXattrs && aclBytes < maxListingACLBytes {
+			e.ACLs = qr.requestedACLs(q, n)
+			aclBytes += len(e.ACLs.Access) + len(e.ACLs.Default)
+		}
 	}
 }
 

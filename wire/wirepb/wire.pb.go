@@ -73,7 +73,7 @@ func (x AccessKeys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessKeys_Action.Descriptor instead.
 func (AccessKeys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77, 0}
 }
 
 type Backup_Action int32
@@ -128,7 +128,7 @@ func (x Backup_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Backup_Action.Descriptor instead.
 func (Backup_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79, 0}
 }
 
 type Keys_Action int32
@@ -180,7 +180,7 @@ func (x Keys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Keys_Action.Descriptor instead.
 func (Keys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81, 0}
 }
 
 // Hello opens every connection, in both directions.
@@ -1526,6 +1526,7 @@ type Query struct {
 	Passive         bool                   `protobuf:"varint,41,opt,name=passive,proto3" json:"passive,omitempty"`
 	Pgs             []uint32               `protobuf:"varint,42,rep,packed,name=pgs,proto3" json:"pgs,omitempty"`
 	Sparse          bool                   `protobuf:"varint,43,opt,name=sparse,proto3" json:"sparse,omitempty"`
+	WithAcls        bool                   `protobuf:"varint,44,opt,name=with_acls,json=withAcls,proto3" json:"with_acls,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1857,6 +1858,13 @@ func (x *Query) GetPgs() []uint32 {
 func (x *Query) GetSparse() bool {
 	if x != nil {
 		return x.Sparse
+	}
+	return false
+}
+
+func (x *Query) GetWithAcls() bool {
+	if x != nil {
+		return x.WithAcls
 	}
 	return false
 }
@@ -2244,6 +2252,7 @@ type Dirent struct {
 	Mode          uint32                 `protobuf:"varint,3,opt,name=mode,proto3" json:"mode,omitempty"`
 	Attr          *Attr                  `protobuf:"bytes,4,opt,name=attr,proto3" json:"attr,omitempty"`
 	NoXattrs      bool                   `protobuf:"varint,5,opt,name=no_xattrs,json=noXattrs,proto3" json:"no_xattrs,omitempty"`
+	Acls          *ACLs                  `protobuf:"bytes,6,opt,name=acls,proto3" json:"acls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2313,6 +2322,66 @@ func (x *Dirent) GetNoXattrs() bool {
 	return false
 }
 
+func (x *Dirent) GetAcls() *ACLs {
+	if x != nil {
+		return x.Acls
+	}
+	return nil
+}
+
+// The values of an inode's ACL attributes. An empty one is absent.
+type ACLs struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	AccessAcl     []byte                 `protobuf:"bytes,1,opt,name=access_acl,json=accessAcl,proto3" json:"access_acl,omitempty"`
+	DefaultAcl    []byte                 `protobuf:"bytes,2,opt,name=default_acl,json=defaultAcl,proto3" json:"default_acl,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ACLs) Reset() {
+	*x = ACLs{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ACLs) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ACLs) ProtoMessage() {}
+
+func (x *ACLs) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ACLs.ProtoReflect.Descriptor instead.
+func (*ACLs) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ACLs) GetAccessAcl() []byte {
+	if x != nil {
+		return x.AccessAcl
+	}
+	return nil
+}
+
+func (x *ACLs) GetDefaultAcl() []byte {
+	if x != nil {
+		return x.DefaultAcl
+	}
+	return nil
+}
+
 type Statfs struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	TotalBytes    uint64                 `protobuf:"varint,1,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
@@ -2325,7 +2394,7 @@ type Statfs struct {
 
 func (x *Statfs) Reset() {
 	*x = Statfs{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2337,7 +2406,7 @@ func (x *Statfs) String() string {
 func (*Statfs) ProtoMessage() {}
 
 func (x *Statfs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2350,7 +2419,7 @@ func (x *Statfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Statfs.ProtoReflect.Descriptor instead.
 func (*Statfs) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{19}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Statfs) GetTotalBytes() uint64 {
@@ -2393,7 +2462,7 @@ type Freed struct {
 
 func (x *Freed) Reset() {
 	*x = Freed{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2405,7 +2474,7 @@ func (x *Freed) String() string {
 func (*Freed) ProtoMessage() {}
 
 func (x *Freed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2418,7 +2487,7 @@ func (x *Freed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freed.ProtoReflect.Descriptor instead.
 func (*Freed) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{20}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Freed) GetPos() uint64 {
@@ -2494,13 +2563,14 @@ type Answer struct {
 	Resumed       bool                   `protobuf:"varint,41,opt,name=resumed,proto3" json:"resumed,omitempty"`
 	Quiet         bool                   `protobuf:"varint,42,opt,name=quiet,proto3" json:"quiet,omitempty"`
 	SparseRows    []*MixedRow            `protobuf:"bytes,43,rep,name=sparse_rows,json=sparseRows,proto3" json:"sparse_rows,omitempty"`
+	Acls          *ACLs                  `protobuf:"bytes,44,opt,name=acls,proto3" json:"acls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2512,7 +2582,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2525,7 +2595,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{21}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Answer) GetKind() uint32 {
@@ -2829,6 +2899,13 @@ func (x *Answer) GetSparseRows() []*MixedRow {
 	return nil
 }
 
+func (x *Answer) GetAcls() *ACLs {
+	if x != nil {
+		return x.Acls
+	}
+	return nil
+}
+
 type Quota struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Bytes         uint64                 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
@@ -2839,7 +2916,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2851,7 +2928,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2864,7 +2941,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{22}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Quota) GetBytes() uint64 {
@@ -2900,7 +2977,7 @@ type Volume struct {
 
 func (x *Volume) Reset() {
 	*x = Volume{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2912,7 +2989,7 @@ func (x *Volume) String() string {
 func (*Volume) ProtoMessage() {}
 
 func (x *Volume) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2925,7 +3002,7 @@ func (x *Volume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Volume.ProtoReflect.Descriptor instead.
 func (*Volume) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{23}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Volume) GetId() uint32 {
@@ -3022,7 +3099,7 @@ type DirSnapshot struct {
 
 func (x *DirSnapshot) Reset() {
 	*x = DirSnapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3034,7 +3111,7 @@ func (x *DirSnapshot) String() string {
 func (*DirSnapshot) ProtoMessage() {}
 
 func (x *DirSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3047,7 +3124,7 @@ func (x *DirSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirSnapshot.ProtoReflect.Descriptor instead.
 func (*DirSnapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{24}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DirSnapshot) GetId() uint64 {
@@ -3120,7 +3197,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3132,7 +3209,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3145,7 +3222,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{25}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Schedule) GetDir() uint64 {
@@ -3205,7 +3282,7 @@ type BackupRecord struct {
 
 func (x *BackupRecord) Reset() {
 	*x = BackupRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3217,7 +3294,7 @@ func (x *BackupRecord) String() string {
 func (*BackupRecord) ProtoMessage() {}
 
 func (x *BackupRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3230,7 +3307,7 @@ func (x *BackupRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRecord.ProtoReflect.Descriptor instead.
 func (*BackupRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{26}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *BackupRecord) GetId() uint64 {
@@ -3289,7 +3366,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3301,7 +3378,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3314,7 +3391,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{27}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Version) GetTime() uint64 {
@@ -3371,7 +3448,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3383,7 +3460,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3396,7 +3473,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{28}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Link) GetDir() uint64 {
@@ -3437,7 +3514,7 @@ type Xattr struct {
 
 func (x *Xattr) Reset() {
 	*x = Xattr{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3449,7 +3526,7 @@ func (x *Xattr) String() string {
 func (*Xattr) ProtoMessage() {}
 
 func (x *Xattr) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3462,7 +3539,7 @@ func (x *Xattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattr.ProtoReflect.Descriptor instead.
 func (*Xattr) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{29}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Xattr) GetName() []byte {
@@ -3495,7 +3572,7 @@ type ScannedInode struct {
 
 func (x *ScannedInode) Reset() {
 	*x = ScannedInode{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3507,7 +3584,7 @@ func (x *ScannedInode) String() string {
 func (*ScannedInode) ProtoMessage() {}
 
 func (x *ScannedInode) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3520,7 +3597,7 @@ func (x *ScannedInode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScannedInode.ProtoReflect.Descriptor instead.
 func (*ScannedInode) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{30}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ScannedInode) GetAttr() *Attr {
@@ -3590,7 +3667,7 @@ type ExtentRow struct {
 
 func (x *ExtentRow) Reset() {
 	*x = ExtentRow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3602,7 +3679,7 @@ func (x *ExtentRow) String() string {
 func (*ExtentRow) ProtoMessage() {}
 
 func (x *ExtentRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3615,7 +3692,7 @@ func (x *ExtentRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtentRow.ProtoReflect.Descriptor instead.
 func (*ExtentRow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{31}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ExtentRow) GetIno() uint64 {
@@ -3649,7 +3726,7 @@ type MixedRow struct {
 
 func (x *MixedRow) Reset() {
 	*x = MixedRow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3661,7 +3738,7 @@ func (x *MixedRow) String() string {
 func (*MixedRow) ProtoMessage() {}
 
 func (x *MixedRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3674,7 +3751,7 @@ func (x *MixedRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MixedRow.ProtoReflect.Descriptor instead.
 func (*MixedRow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{32}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *MixedRow) GetRow() *ExtentRow {
@@ -3701,7 +3778,7 @@ type Opened struct {
 
 func (x *Opened) Reset() {
 	*x = Opened{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3713,7 +3790,7 @@ func (x *Opened) String() string {
 func (*Opened) ProtoMessage() {}
 
 func (x *Opened) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3726,7 +3803,7 @@ func (x *Opened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opened.ProtoReflect.Descriptor instead.
 func (*Opened) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{33}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Opened) GetAttr() *Attr {
@@ -3759,7 +3836,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3771,7 +3848,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3784,7 +3861,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{34}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Lock) GetKind() uint32 {
@@ -3874,7 +3951,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3886,7 +3963,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3899,7 +3976,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{35}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Change) GetIndex() uint64 {
@@ -4076,7 +4153,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4088,7 +4165,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4101,7 +4178,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{36}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Consumer) GetName() []byte {
@@ -4159,7 +4236,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4171,7 +4248,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4184,7 +4261,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{37}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SessionInfo) GetId() uint64 {
@@ -4284,7 +4361,7 @@ type Watch struct {
 
 func (x *Watch) Reset() {
 	*x = Watch{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4296,7 +4373,7 @@ func (x *Watch) String() string {
 func (*Watch) ProtoMessage() {}
 
 func (x *Watch) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4309,7 +4386,7 @@ func (x *Watch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watch.ProtoReflect.Descriptor instead.
 func (*Watch) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{38}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Watch) GetSession() uint64 {
@@ -4352,7 +4429,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4364,7 +4441,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4377,7 +4454,7 @@ func (x *Ack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ack.ProtoReflect.Descriptor instead.
 func (*Ack) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{39}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Ack) GetId() uint64 {
@@ -4418,7 +4495,7 @@ type WatchReply struct {
 
 func (x *WatchReply) Reset() {
 	*x = WatchReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4430,7 +4507,7 @@ func (x *WatchReply) String() string {
 func (*WatchReply) ProtoMessage() {}
 
 func (x *WatchReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4443,7 +4520,7 @@ func (x *WatchReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchReply.ProtoReflect.Descriptor instead.
 func (*WatchReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{40}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *WatchReply) GetEpoch() uint64 {
@@ -4479,7 +4556,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4491,7 +4568,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4504,7 +4581,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{41}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Recall) GetId() uint64 {
@@ -4590,7 +4667,7 @@ type WaitLock struct {
 
 func (x *WaitLock) Reset() {
 	*x = WaitLock{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4602,7 +4679,7 @@ func (x *WaitLock) String() string {
 func (*WaitLock) ProtoMessage() {}
 
 func (x *WaitLock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4615,7 +4692,7 @@ func (x *WaitLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitLock.ProtoReflect.Descriptor instead.
 func (*WaitLock) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{42}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *WaitLock) GetSession() uint64 {
@@ -4650,7 +4727,7 @@ type CA struct {
 
 func (x *CA) Reset() {
 	*x = CA{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4662,7 +4739,7 @@ func (x *CA) String() string {
 func (*CA) ProtoMessage() {}
 
 func (x *CA) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4675,7 +4752,7 @@ func (x *CA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CA.ProtoReflect.Descriptor instead.
 func (*CA) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{43}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *CA) GetCert() []byte {
@@ -4715,7 +4792,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4727,7 +4804,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4740,7 +4817,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{44}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Token) GetId() []byte {
@@ -4816,7 +4893,7 @@ type Enrolled struct {
 
 func (x *Enrolled) Reset() {
 	*x = Enrolled{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4828,7 +4905,7 @@ func (x *Enrolled) String() string {
 func (*Enrolled) ProtoMessage() {}
 
 func (x *Enrolled) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4841,7 +4918,7 @@ func (x *Enrolled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enrolled.ProtoReflect.Descriptor instead.
 func (*Enrolled) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{45}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Enrolled) GetKey() []byte {
@@ -4917,7 +4994,7 @@ type Enrol struct {
 
 func (x *Enrol) Reset() {
 	*x = Enrol{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4929,7 +5006,7 @@ func (x *Enrol) String() string {
 func (*Enrol) ProtoMessage() {}
 
 func (x *Enrol) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4942,7 +5019,7 @@ func (x *Enrol) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enrol.ProtoReflect.Descriptor instead.
 func (*Enrol) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Enrol) GetToken() string {
@@ -5007,7 +5084,7 @@ type EnrolReply struct {
 
 func (x *EnrolReply) Reset() {
 	*x = EnrolReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5019,7 +5096,7 @@ func (x *EnrolReply) String() string {
 func (*EnrolReply) ProtoMessage() {}
 
 func (x *EnrolReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5032,7 +5109,7 @@ func (x *EnrolReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrolReply.ProtoReflect.Descriptor instead.
 func (*EnrolReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *EnrolReply) GetCert() []byte {
@@ -5083,7 +5160,7 @@ type JoinQuery struct {
 
 func (x *JoinQuery) Reset() {
 	*x = JoinQuery{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5095,7 +5172,7 @@ func (x *JoinQuery) String() string {
 func (*JoinQuery) ProtoMessage() {}
 
 func (x *JoinQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5108,7 +5185,7 @@ func (x *JoinQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinQuery.ProtoReflect.Descriptor instead.
 func (*JoinQuery) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *JoinQuery) GetNonce() []byte {
@@ -5153,7 +5230,7 @@ type JoinOffer struct {
 
 func (x *JoinOffer) Reset() {
 	*x = JoinOffer{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5165,7 +5242,7 @@ func (x *JoinOffer) String() string {
 func (*JoinOffer) ProtoMessage() {}
 
 func (x *JoinOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5178,7 +5255,7 @@ func (x *JoinOffer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinOffer.ProtoReflect.Descriptor instead.
 func (*JoinOffer) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *JoinOffer) GetSeeds() []string {
@@ -5233,7 +5310,7 @@ type RateLimit struct {
 
 func (x *RateLimit) Reset() {
 	*x = RateLimit{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5245,7 +5322,7 @@ func (x *RateLimit) String() string {
 func (*RateLimit) ProtoMessage() {}
 
 func (x *RateLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5258,7 +5335,7 @@ func (x *RateLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateLimit.ProtoReflect.Descriptor instead.
 func (*RateLimit) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RateLimit) GetOps() uint64 {
@@ -5287,7 +5364,7 @@ type GrantVolume struct {
 
 func (x *GrantVolume) Reset() {
 	*x = GrantVolume{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5299,7 +5376,7 @@ func (x *GrantVolume) String() string {
 func (*GrantVolume) ProtoMessage() {}
 
 func (x *GrantVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5312,7 +5389,7 @@ func (x *GrantVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantVolume.ProtoReflect.Descriptor instead.
 func (*GrantVolume) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *GrantVolume) GetVolume() uint32 {
@@ -5358,7 +5435,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5370,7 +5447,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5383,7 +5460,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Grant) GetId() uint64 {
@@ -5445,7 +5522,7 @@ type GrantAncestor struct {
 
 func (x *GrantAncestor) Reset() {
 	*x = GrantAncestor{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5457,7 +5534,7 @@ func (x *GrantAncestor) String() string {
 func (*GrantAncestor) ProtoMessage() {}
 
 func (x *GrantAncestor) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5470,7 +5547,7 @@ func (x *GrantAncestor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantAncestor.ProtoReflect.Descriptor instead.
 func (*GrantAncestor) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *GrantAncestor) GetPath() []byte {
@@ -5498,7 +5575,7 @@ type Confinement struct {
 
 func (x *Confinement) Reset() {
 	*x = Confinement{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5510,7 +5587,7 @@ func (x *Confinement) String() string {
 func (*Confinement) ProtoMessage() {}
 
 func (x *Confinement) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5523,7 +5600,7 @@ func (x *Confinement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confinement.ProtoReflect.Descriptor instead.
 func (*Confinement) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Confinement) GetGrant() *Grant {
@@ -5560,7 +5637,7 @@ type AncestorPermissions struct {
 
 func (x *AncestorPermissions) Reset() {
 	*x = AncestorPermissions{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5572,7 +5649,7 @@ func (x *AncestorPermissions) String() string {
 func (*AncestorPermissions) ProtoMessage() {}
 
 func (x *AncestorPermissions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5585,7 +5662,7 @@ func (x *AncestorPermissions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AncestorPermissions.ProtoReflect.Descriptor instead.
 func (*AncestorPermissions) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *AncestorPermissions) GetPath() []byte {
@@ -5636,7 +5713,7 @@ type EndingToken struct {
 
 func (x *EndingToken) Reset() {
 	*x = EndingToken{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5648,7 +5725,7 @@ func (x *EndingToken) String() string {
 func (*EndingToken) ProtoMessage() {}
 
 func (x *EndingToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5661,7 +5738,7 @@ func (x *EndingToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndingToken.ProtoReflect.Descriptor instead.
 func (*EndingToken) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *EndingToken) GetId() []byte {
@@ -5705,7 +5782,7 @@ type GrantFault struct {
 
 func (x *GrantFault) Reset() {
 	*x = GrantFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5717,7 +5794,7 @@ func (x *GrantFault) String() string {
 func (*GrantFault) ProtoMessage() {}
 
 func (x *GrantFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5730,7 +5807,7 @@ func (x *GrantFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantFault.ProtoReflect.Descriptor instead.
 func (*GrantFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *GrantFault) GetKind() uint32 {
@@ -5771,7 +5848,7 @@ type ClientLimit struct {
 
 func (x *ClientLimit) Reset() {
 	*x = ClientLimit{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5783,7 +5860,7 @@ func (x *ClientLimit) String() string {
 func (*ClientLimit) ProtoMessage() {}
 
 func (x *ClientLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5796,7 +5873,7 @@ func (x *ClientLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientLimit.ProtoReflect.Descriptor instead.
 func (*ClientLimit) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ClientLimit) GetKey() []byte {
@@ -5825,7 +5902,7 @@ type AccessRules struct {
 
 func (x *AccessRules) Reset() {
 	*x = AccessRules{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5837,7 +5914,7 @@ func (x *AccessRules) String() string {
 func (*AccessRules) ProtoMessage() {}
 
 func (x *AccessRules) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5850,7 +5927,7 @@ func (x *AccessRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRules.ProtoReflect.Descriptor instead.
 func (*AccessRules) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *AccessRules) GetVersion() uint64 {
@@ -5885,7 +5962,7 @@ type GrantRule struct {
 
 func (x *GrantRule) Reset() {
 	*x = GrantRule{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5897,7 +5974,7 @@ func (x *GrantRule) String() string {
 func (*GrantRule) ProtoMessage() {}
 
 func (x *GrantRule) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5910,7 +5987,7 @@ func (x *GrantRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantRule.ProtoReflect.Descriptor instead.
 func (*GrantRule) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *GrantRule) GetId() uint64 {
@@ -5947,7 +6024,7 @@ type OwnerQuota struct {
 
 func (x *OwnerQuota) Reset() {
 	*x = OwnerQuota{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5959,7 +6036,7 @@ func (x *OwnerQuota) String() string {
 func (*OwnerQuota) ProtoMessage() {}
 
 func (x *OwnerQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5972,7 +6049,7 @@ func (x *OwnerQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerQuota.ProtoReflect.Descriptor instead.
 func (*OwnerQuota) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *OwnerQuota) GetKind() uint32 {
@@ -6025,7 +6102,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6037,7 +6114,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6050,7 +6127,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Node) GetId() uint32 {
@@ -6119,7 +6196,7 @@ type Device struct {
 
 func (x *Device) Reset() {
 	*x = Device{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6131,7 +6208,7 @@ func (x *Device) String() string {
 func (*Device) ProtoMessage() {}
 
 func (x *Device) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6144,7 +6221,7 @@ func (x *Device) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Device.ProtoReflect.Descriptor instead.
 func (*Device) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Device) GetId() uint32 {
@@ -6221,7 +6298,7 @@ type Slot struct {
 
 func (x *Slot) Reset() {
 	*x = Slot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6233,7 +6310,7 @@ func (x *Slot) String() string {
 func (*Slot) ProtoMessage() {}
 
 func (x *Slot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6246,7 +6323,7 @@ func (x *Slot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slot.ProtoReflect.Descriptor instead.
 func (*Slot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Slot) GetDevice() uint32 {
@@ -6286,7 +6363,7 @@ type PG struct {
 
 func (x *PG) Reset() {
 	*x = PG{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6298,7 +6375,7 @@ func (x *PG) String() string {
 func (*PG) ProtoMessage() {}
 
 func (x *PG) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6311,7 +6388,7 @@ func (x *PG) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PG.ProtoReflect.Descriptor instead.
 func (*PG) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *PG) GetId() uint32 {
@@ -6403,7 +6480,7 @@ type Map struct {
 
 func (x *Map) Reset() {
 	*x = Map{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6415,7 +6492,7 @@ func (x *Map) String() string {
 func (*Map) ProtoMessage() {}
 
 func (x *Map) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6428,7 +6505,7 @@ func (x *Map) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Map.ProtoReflect.Descriptor instead.
 func (*Map) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Map) GetClusterId() string {
@@ -6613,7 +6690,7 @@ type SparseMap struct {
 
 func (x *SparseMap) Reset() {
 	*x = SparseMap{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6625,7 +6702,7 @@ func (x *SparseMap) String() string {
 func (*SparseMap) ProtoMessage() {}
 
 func (x *SparseMap) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6638,7 +6715,7 @@ func (x *SparseMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SparseMap.ProtoReflect.Descriptor instead.
 func (*SparseMap) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SparseMap) GetDroppedNodes() []uint32 {
@@ -6692,7 +6769,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6704,7 +6781,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6717,7 +6794,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Settings) GetRedundancy() uint32 {
@@ -6794,7 +6871,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6806,7 +6883,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6819,7 +6896,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Job) GetDevice() uint32 {
@@ -6928,7 +7005,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6940,7 +7017,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6953,7 +7030,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -7156,7 +7233,7 @@ type MountRecovery struct {
 
 func (x *MountRecovery) Reset() {
 	*x = MountRecovery{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7168,7 +7245,7 @@ func (x *MountRecovery) String() string {
 func (*MountRecovery) ProtoMessage() {}
 
 func (x *MountRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7181,7 +7258,7 @@ func (x *MountRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRecovery.ProtoReflect.Descriptor instead.
 func (*MountRecovery) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *MountRecovery) GetLostInodes() uint32 {
@@ -7212,7 +7289,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7224,7 +7301,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7237,7 +7314,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Gateway) GetSession() uint64 {
@@ -7285,7 +7362,7 @@ type Gateways struct {
 
 func (x *Gateways) Reset() {
 	*x = Gateways{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7297,7 +7374,7 @@ func (x *Gateways) String() string {
 func (*Gateways) ProtoMessage() {}
 
 func (x *Gateways) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7310,7 +7387,7 @@ func (x *Gateways) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateways.ProtoReflect.Descriptor instead.
 func (*Gateways) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Gateways) GetKeyPurpose() string {
@@ -7330,7 +7407,7 @@ type GatewaysReply struct {
 
 func (x *GatewaysReply) Reset() {
 	*x = GatewaysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7342,7 +7419,7 @@ func (x *GatewaysReply) String() string {
 func (*GatewaysReply) ProtoMessage() {}
 
 func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7355,7 +7432,7 @@ func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewaysReply.ProtoReflect.Descriptor instead.
 func (*GatewaysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *GatewaysReply) GetGateways() []*Gateway {
@@ -7388,7 +7465,7 @@ type AccessKey struct {
 
 func (x *AccessKey) Reset() {
 	*x = AccessKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7400,7 +7477,7 @@ func (x *AccessKey) String() string {
 func (*AccessKey) ProtoMessage() {}
 
 func (x *AccessKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7413,7 +7490,7 @@ func (x *AccessKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
 func (*AccessKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *AccessKey) GetId() string {
@@ -7476,7 +7553,7 @@ type AccessKeys struct {
 
 func (x *AccessKeys) Reset() {
 	*x = AccessKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7488,7 +7565,7 @@ func (x *AccessKeys) String() string {
 func (*AccessKeys) ProtoMessage() {}
 
 func (x *AccessKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7501,7 +7578,7 @@ func (x *AccessKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeys.ProtoReflect.Descriptor instead.
 func (*AccessKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *AccessKeys) GetAction() AccessKeys_Action {
@@ -7527,7 +7604,7 @@ type AccessKeysReply struct {
 
 func (x *AccessKeysReply) Reset() {
 	*x = AccessKeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7539,7 +7616,7 @@ func (x *AccessKeysReply) String() string {
 func (*AccessKeysReply) ProtoMessage() {}
 
 func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7552,7 +7629,7 @@ func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeysReply.ProtoReflect.Descriptor instead.
 func (*AccessKeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *AccessKeysReply) GetKeys() []*AccessKey {
@@ -7580,7 +7657,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7592,7 +7669,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7605,7 +7682,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Backup) GetAction() Backup_Action {
@@ -7676,7 +7753,7 @@ type BackupReply struct {
 
 func (x *BackupReply) Reset() {
 	*x = BackupReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7688,7 +7765,7 @@ func (x *BackupReply) String() string {
 func (*BackupReply) ProtoMessage() {}
 
 func (x *BackupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7701,7 +7778,7 @@ func (x *BackupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReply.ProtoReflect.Descriptor instead.
 func (*BackupReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *BackupReply) GetData() []byte {
@@ -7737,7 +7814,7 @@ type Keys struct {
 
 func (x *Keys) Reset() {
 	*x = Keys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7749,7 +7826,7 @@ func (x *Keys) String() string {
 func (*Keys) ProtoMessage() {}
 
 func (x *Keys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7762,7 +7839,7 @@ func (x *Keys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Keys.ProtoReflect.Descriptor instead.
 func (*Keys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Keys) GetAction() Keys_Action {
@@ -7800,7 +7877,7 @@ type KeysReply struct {
 
 func (x *KeysReply) Reset() {
 	*x = KeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7812,7 +7889,7 @@ func (x *KeysReply) String() string {
 func (*KeysReply) ProtoMessage() {}
 
 func (x *KeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7825,7 +7902,7 @@ func (x *KeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeysReply.ProtoReflect.Descriptor instead.
 func (*KeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *KeysReply) GetGroups() []*GroupKey {
@@ -7882,7 +7959,7 @@ type GroupKey struct {
 
 func (x *GroupKey) Reset() {
 	*x = GroupKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7894,7 +7971,7 @@ func (x *GroupKey) String() string {
 func (*GroupKey) ProtoMessage() {}
 
 func (x *GroupKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7907,7 +7984,7 @@ func (x *GroupKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupKey.ProtoReflect.Descriptor instead.
 func (*GroupKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *GroupKey) GetGroup() uint32 {
@@ -7949,7 +8026,7 @@ type DataKey struct {
 
 func (x *DataKey) Reset() {
 	*x = DataKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7961,7 +8038,7 @@ func (x *DataKey) String() string {
 func (*DataKey) ProtoMessage() {}
 
 func (x *DataKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7974,7 +8051,7 @@ func (x *DataKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataKey.ProtoReflect.Descriptor instead.
 func (*DataKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *DataKey) GetId() uint32 {
@@ -8050,7 +8127,7 @@ type ServerKeys struct {
 
 func (x *ServerKeys) Reset() {
 	*x = ServerKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8062,7 +8139,7 @@ func (x *ServerKeys) String() string {
 func (*ServerKeys) ProtoMessage() {}
 
 func (x *ServerKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8075,7 +8152,7 @@ func (x *ServerKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerKeys.ProtoReflect.Descriptor instead.
 func (*ServerKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ServerKeys) GetNode() uint32 {
@@ -8104,7 +8181,7 @@ type KeyReport struct {
 
 func (x *KeyReport) Reset() {
 	*x = KeyReport{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8116,7 +8193,7 @@ func (x *KeyReport) String() string {
 func (*KeyReport) ProtoMessage() {}
 
 func (x *KeyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8129,7 +8206,7 @@ func (x *KeyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyReport.ProtoReflect.Descriptor instead.
 func (*KeyReport) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *KeyReport) GetMasterKey() []byte {
@@ -8167,7 +8244,7 @@ type SpaceRequest struct {
 
 func (x *SpaceRequest) Reset() {
 	*x = SpaceRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8179,7 +8256,7 @@ func (x *SpaceRequest) String() string {
 func (*SpaceRequest) ProtoMessage() {}
 
 func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8192,7 +8269,7 @@ func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRequest.ProtoReflect.Descriptor instead.
 func (*SpaceRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *SpaceRequest) GetSpent() uint64 {
@@ -8235,7 +8312,7 @@ type SpaceGrant struct {
 
 func (x *SpaceGrant) Reset() {
 	*x = SpaceGrant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8247,7 +8324,7 @@ func (x *SpaceGrant) String() string {
 func (*SpaceGrant) ProtoMessage() {}
 
 func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8260,7 +8337,7 @@ func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceGrant.ProtoReflect.Descriptor instead.
 func (*SpaceGrant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *SpaceGrant) GetLimit() uint64 {
@@ -8304,7 +8381,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8316,7 +8393,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8329,7 +8406,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Replica) GetNext() []byte {
@@ -8372,7 +8449,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8384,7 +8461,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8397,7 +8474,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Fill) GetPg() uint32 {
@@ -8441,7 +8518,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8453,7 +8530,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8466,7 +8543,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *HeartbeatReply) GetMapVersion() uint64 {
@@ -8570,7 +8647,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8582,7 +8659,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8595,7 +8672,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Loss) GetNumber() uint64 {
@@ -8670,7 +8747,7 @@ type Replay struct {
 
 func (x *Replay) Reset() {
 	*x = Replay{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8682,7 +8759,7 @@ func (x *Replay) String() string {
 func (*Replay) ProtoMessage() {}
 
 func (x *Replay) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8695,7 +8772,7 @@ func (x *Replay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replay.ProtoReflect.Descriptor instead.
 func (*Replay) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Replay) GetAbsence() uint64 {
@@ -8752,7 +8829,7 @@ type MappedFile struct {
 
 func (x *MappedFile) Reset() {
 	*x = MappedFile{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8764,7 +8841,7 @@ func (x *MappedFile) String() string {
 func (*MappedFile) ProtoMessage() {}
 
 func (x *MappedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8777,7 +8854,7 @@ func (x *MappedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MappedFile.ProtoReflect.Descriptor instead.
 func (*MappedFile) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *MappedFile) GetIno() uint64 {
@@ -8813,7 +8890,7 @@ type Breaks struct {
 
 func (x *Breaks) Reset() {
 	*x = Breaks{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8825,7 +8902,7 @@ func (x *Breaks) String() string {
 func (*Breaks) ProtoMessage() {}
 
 func (x *Breaks) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8838,7 +8915,7 @@ func (x *Breaks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Breaks.ProtoReflect.Descriptor instead.
 func (*Breaks) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Breaks) GetIndex() uint64 {
@@ -8873,7 +8950,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8885,7 +8962,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8898,7 +8975,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *StatusRequest) GetBrief() bool {
@@ -8954,7 +9031,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8966,7 +9043,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8979,7 +9056,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -9255,7 +9332,7 @@ type OverdueSnapshot struct {
 
 func (x *OverdueSnapshot) Reset() {
 	*x = OverdueSnapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9267,7 +9344,7 @@ func (x *OverdueSnapshot) String() string {
 func (*OverdueSnapshot) ProtoMessage() {}
 
 func (x *OverdueSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9280,7 +9357,7 @@ func (x *OverdueSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverdueSnapshot.ProtoReflect.Descriptor instead.
 func (*OverdueSnapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *OverdueSnapshot) GetPath() []byte {
@@ -9330,7 +9407,7 @@ type WriteSpace struct {
 
 func (x *WriteSpace) Reset() {
 	*x = WriteSpace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9342,7 +9419,7 @@ func (x *WriteSpace) String() string {
 func (*WriteSpace) ProtoMessage() {}
 
 func (x *WriteSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9355,7 +9432,7 @@ func (x *WriteSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteSpace.ProtoReflect.Descriptor instead.
 func (*WriteSpace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *WriteSpace) GetFull() bool {
@@ -9390,7 +9467,7 @@ type SpaceRefusal struct {
 
 func (x *SpaceRefusal) Reset() {
 	*x = SpaceRefusal{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9402,7 +9479,7 @@ func (x *SpaceRefusal) String() string {
 func (*SpaceRefusal) ProtoMessage() {}
 
 func (x *SpaceRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9415,7 +9492,7 @@ func (x *SpaceRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRefusal.ProtoReflect.Descriptor instead.
 func (*SpaceRefusal) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SpaceRefusal) GetAgeMs() uint64 {
@@ -9443,7 +9520,7 @@ type FileBackup struct {
 
 func (x *FileBackup) Reset() {
 	*x = FileBackup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9455,7 +9532,7 @@ func (x *FileBackup) String() string {
 func (*FileBackup) ProtoMessage() {}
 
 func (x *FileBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9468,7 +9545,7 @@ func (x *FileBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileBackup.ProtoReflect.Descriptor instead.
 func (*FileBackup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *FileBackup) GetCreatedNs() int64 {
@@ -9514,7 +9591,7 @@ type Admin struct {
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9526,7 +9603,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9539,7 +9616,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -9687,7 +9764,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9699,7 +9776,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9712,7 +9789,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -9758,7 +9835,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9770,7 +9847,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9783,7 +9860,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -9842,7 +9919,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9854,7 +9931,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9867,7 +9944,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *OpStats) GetName() string {
@@ -9915,7 +9992,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9927,7 +10004,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9940,7 +10017,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -9970,7 +10047,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9982,7 +10059,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9995,7 +10072,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -10036,7 +10113,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10048,7 +10125,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10061,7 +10138,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -10081,7 +10158,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10093,7 +10170,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10106,7 +10183,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -10140,7 +10217,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10152,7 +10229,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10165,7 +10242,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -10238,7 +10315,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10250,7 +10327,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10263,7 +10340,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *OpStage) GetName() string {
@@ -10327,7 +10404,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10339,7 +10416,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10352,7 +10429,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -10487,7 +10564,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10499,7 +10576,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10512,7 +10589,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *HostReport) GetVolatileStorage() []byte {
@@ -10553,7 +10630,7 @@ type RoundTrip struct {
 
 func (x *RoundTrip) Reset() {
 	*x = RoundTrip{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10565,7 +10642,7 @@ func (x *RoundTrip) String() string {
 func (*RoundTrip) ProtoMessage() {}
 
 func (x *RoundTrip) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10578,7 +10655,7 @@ func (x *RoundTrip) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoundTrip.ProtoReflect.Descriptor instead.
 func (*RoundTrip) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *RoundTrip) GetNode() uint32 {
@@ -10608,7 +10685,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10620,7 +10697,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10633,7 +10710,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -10697,7 +10774,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10709,7 +10786,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10722,7 +10799,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -10912,7 +10989,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10924,7 +11001,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10937,7 +11014,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -10973,7 +11050,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10985,7 +11062,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10998,7 +11075,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Check) GetId() uint64 {
@@ -11025,7 +11102,7 @@ type Restripe struct {
 
 func (x *Restripe) Reset() {
 	*x = Restripe{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11037,7 +11114,7 @@ func (x *Restripe) String() string {
 func (*Restripe) ProtoMessage() {}
 
 func (x *Restripe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11050,7 +11127,7 @@ func (x *Restripe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restripe.ProtoReflect.Descriptor instead.
 func (*Restripe) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Restripe) GetWindow() *Window {
@@ -11069,7 +11146,7 @@ type RestripeReply struct {
 
 func (x *RestripeReply) Reset() {
 	*x = RestripeReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11081,7 +11158,7 @@ func (x *RestripeReply) String() string {
 func (*RestripeReply) ProtoMessage() {}
 
 func (x *RestripeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11094,7 +11171,7 @@ func (x *RestripeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestripeReply.ProtoReflect.Descriptor instead.
 func (*RestripeReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *RestripeReply) GetRewritten() bool {
@@ -11120,7 +11197,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11132,7 +11209,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11145,7 +11222,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -11215,7 +11292,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11227,7 +11304,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11240,7 +11317,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -11310,7 +11387,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11322,7 +11399,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11335,7 +11412,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -11405,7 +11482,7 @@ type SnapshotReply struct {
 
 func (x *SnapshotReply) Reset() {
 	*x = SnapshotReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11417,7 +11494,7 @@ func (x *SnapshotReply) String() string {
 func (*SnapshotReply) ProtoMessage() {}
 
 func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11430,7 +11507,7 @@ func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReply.ProtoReflect.Descriptor instead.
 func (*SnapshotReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *SnapshotReply) GetWindow() uint32 {
@@ -11451,7 +11528,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11463,7 +11540,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11476,7 +11553,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -11514,7 +11591,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11526,7 +11603,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11539,7 +11616,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -11593,7 +11670,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11605,7 +11682,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11618,7 +11695,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -11679,7 +11756,7 @@ type ShardRange struct {
 
 func (x *ShardRange) Reset() {
 	*x = ShardRange{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11691,7 +11768,7 @@ func (x *ShardRange) String() string {
 func (*ShardRange) ProtoMessage() {}
 
 func (x *ShardRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11704,7 +11781,7 @@ func (x *ShardRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRange.ProtoReflect.Descriptor instead.
 func (*ShardRange) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ShardRange) GetDevice() uint32 {
@@ -11768,7 +11845,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11780,7 +11857,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11793,7 +11870,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -11820,7 +11897,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11832,7 +11909,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11845,7 +11922,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -11873,7 +11950,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11885,7 +11962,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11898,7 +11975,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -11934,7 +12011,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11946,7 +12023,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11959,7 +12036,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{131}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -12000,7 +12077,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12012,7 +12089,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12025,7 +12102,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{132}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -12055,7 +12132,7 @@ type SessionFault struct {
 
 func (x *SessionFault) Reset() {
 	*x = SessionFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12067,7 +12144,7 @@ func (x *SessionFault) String() string {
 func (*SessionFault) ProtoMessage() {}
 
 func (x *SessionFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12080,7 +12157,7 @@ func (x *SessionFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
 func (*SessionFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{133}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *SessionFault) GetSession() uint64 {
@@ -12122,7 +12199,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12134,7 +12211,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12147,7 +12224,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{134}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *FetchState) GetPiece() uint64 {
@@ -12176,7 +12253,7 @@ type ScheduleFailure struct {
 
 func (x *ScheduleFailure) Reset() {
 	*x = ScheduleFailure{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12188,7 +12265,7 @@ func (x *ScheduleFailure) String() string {
 func (*ScheduleFailure) ProtoMessage() {}
 
 func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12201,7 +12278,7 @@ func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
 func (*ScheduleFailure) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{135}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *ScheduleFailure) GetPath() []byte {
@@ -12237,7 +12314,7 @@ type Mute struct {
 
 func (x *Mute) Reset() {
 	*x = Mute{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[136]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12249,7 +12326,7 @@ func (x *Mute) String() string {
 func (*Mute) ProtoMessage() {}
 
 func (x *Mute) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[136]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12262,7 +12339,7 @@ func (x *Mute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mute.ProtoReflect.Descriptor instead.
 func (*Mute) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{136}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *Mute) GetCode() string {
@@ -12428,7 +12505,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06failed\x18\x02 \x01(\rR\x06failed\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12/\n" +
 	"\aresults\x18\x04 \x03(\v2\x15.claudefs.wire.ResultR\aresults\x12\x16\n" +
-	"\x06leased\x18\x05 \x01(\bR\x06leased\"\x9d\t\n" +
+	"\x06leased\x18\x05 \x01(\bR\x06leased\"\xba\t\n" +
 	"\x05Query\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x10\n" +
@@ -12479,7 +12556,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06queued\x18( \x01(\bR\x06queued\x12\x18\n" +
 	"\apassive\x18) \x01(\bR\apassive\x12\x10\n" +
 	"\x03pgs\x18* \x03(\rR\x03pgs\x12\x16\n" +
-	"\x06sparse\x18+ \x01(\bR\x06sparse\"D\n" +
+	"\x06sparse\x18+ \x01(\bR\x06sparse\x12\x1b\n" +
+	"\twith_acls\x18, \x01(\bR\bwithAcls\"D\n" +
 	"\x04Scan\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\x04R\x04done\x12\x14\n" +
@@ -12507,13 +12585,19 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"GroupUsage\x12\x0e\n" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x18\n" +
 	"\astripes\x18\x02 \x01(\x04R\astripes\x12\x1b\n" +
-	"\traw_bytes\x18\x03 \x01(\x04R\brawBytes\"\x88\x01\n" +
+	"\traw_bytes\x18\x03 \x01(\x04R\brawBytes\"\xb1\x01\n" +
 	"\x06Dirent\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x12\n" +
 	"\x04mode\x18\x03 \x01(\rR\x04mode\x12'\n" +
 	"\x04attr\x18\x04 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12\x1b\n" +
-	"\tno_xattrs\x18\x05 \x01(\bR\bnoXattrs\"\x7f\n" +
+	"\tno_xattrs\x18\x05 \x01(\bR\bnoXattrs\x12'\n" +
+	"\x04acls\x18\x06 \x01(\v2\x13.claudefs.wire.ACLsR\x04acls\"F\n" +
+	"\x04ACLs\x12\x1d\n" +
+	"\n" +
+	"access_acl\x18\x01 \x01(\fR\taccessAcl\x12\x1f\n" +
+	"\vdefault_acl\x18\x02 \x01(\fR\n" +
+	"defaultAcl\"\x7f\n" +
 	"\x06Statfs\x12\x1f\n" +
 	"\vtotal_bytes\x18\x01 \x01(\x04R\n" +
 	"totalBytes\x12\x1d\n" +
@@ -12526,7 +12610,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x03pos\x18\x01 \x01(\x04R\x03pos\x12\x0e\n" +
 	"\x02pg\x18\x02 \x01(\rR\x02pg\x12%\n" +
 	"\x0estripe_session\x18\x03 \x01(\x04R\rstripeSession\x12%\n" +
-	"\x0estripe_counter\x18\x04 \x01(\x04R\rstripeCounter\"\xf2\r\n" +
+	"\x0estripe_counter\x18\x04 \x01(\x04R\rstripeCounter\"\x9b\x0e\n" +
 	"\x06Answer\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12'\n" +
 	"\x04attr\x18\x02 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12%\n" +
@@ -12572,7 +12656,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\aresumed\x18) \x01(\bR\aresumed\x12\x14\n" +
 	"\x05quiet\x18* \x01(\bR\x05quiet\x128\n" +
 	"\vsparse_rows\x18+ \x03(\v2\x17.claudefs.wire.MixedRowR\n" +
-	"sparseRows\"5\n" +
+	"sparseRows\x12'\n" +
+	"\x04acls\x18, \x01(\v2\x13.claudefs.wire.ACLsR\x04acls\"5\n" +
 	"\x05Quota\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12\x16\n" +
 	"\x06inodes\x18\x02 \x01(\x04R\x06inodes\"\xa7\x02\n" +
@@ -13482,7 +13567,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 137)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 138)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),      // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),          // 1: claudefs.wire.Backup.Action
@@ -13506,144 +13591,145 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*Window)(nil),              // 19: claudefs.wire.Window
 	(*GroupUsage)(nil),          // 20: claudefs.wire.GroupUsage
 	(*Dirent)(nil),              // 21: claudefs.wire.Dirent
-	(*Statfs)(nil),              // 22: claudefs.wire.Statfs
-	(*Freed)(nil),               // 23: claudefs.wire.Freed
-	(*Answer)(nil),              // 24: claudefs.wire.Answer
-	(*Quota)(nil),               // 25: claudefs.wire.Quota
-	(*Volume)(nil),              // 26: claudefs.wire.Volume
-	(*DirSnapshot)(nil),         // 27: claudefs.wire.DirSnapshot
-	(*Schedule)(nil),            // 28: claudefs.wire.Schedule
-	(*BackupRecord)(nil),        // 29: claudefs.wire.BackupRecord
-	(*Version)(nil),             // 30: claudefs.wire.Version
-	(*Link)(nil),                // 31: claudefs.wire.Link
-	(*Xattr)(nil),               // 32: claudefs.wire.Xattr
-	(*ScannedInode)(nil),        // 33: claudefs.wire.ScannedInode
-	(*ExtentRow)(nil),           // 34: claudefs.wire.ExtentRow
-	(*MixedRow)(nil),            // 35: claudefs.wire.MixedRow
-	(*Opened)(nil),              // 36: claudefs.wire.Opened
-	(*Lock)(nil),                // 37: claudefs.wire.Lock
-	(*Change)(nil),              // 38: claudefs.wire.Change
-	(*Consumer)(nil),            // 39: claudefs.wire.Consumer
-	(*SessionInfo)(nil),         // 40: claudefs.wire.SessionInfo
-	(*Watch)(nil),               // 41: claudefs.wire.Watch
-	(*Ack)(nil),                 // 42: claudefs.wire.Ack
-	(*WatchReply)(nil),          // 43: claudefs.wire.WatchReply
-	(*Recall)(nil),              // 44: claudefs.wire.Recall
-	(*WaitLock)(nil),            // 45: claudefs.wire.WaitLock
-	(*CA)(nil),                  // 46: claudefs.wire.CA
-	(*Token)(nil),               // 47: claudefs.wire.Token
-	(*Enrolled)(nil),            // 48: claudefs.wire.Enrolled
-	(*Enrol)(nil),               // 49: claudefs.wire.Enrol
-	(*EnrolReply)(nil),          // 50: claudefs.wire.EnrolReply
-	(*JoinQuery)(nil),           // 51: claudefs.wire.JoinQuery
-	(*JoinOffer)(nil),           // 52: claudefs.wire.JoinOffer
-	(*RateLimit)(nil),           // 53: claudefs.wire.RateLimit
-	(*GrantVolume)(nil),         // 54: claudefs.wire.GrantVolume
-	(*Grant)(nil),               // 55: claudefs.wire.Grant
-	(*GrantAncestor)(nil),       // 56: claudefs.wire.GrantAncestor
-	(*Confinement)(nil),         // 57: claudefs.wire.Confinement
-	(*AncestorPermissions)(nil), // 58: claudefs.wire.AncestorPermissions
-	(*EndingToken)(nil),         // 59: claudefs.wire.EndingToken
-	(*GrantFault)(nil),          // 60: claudefs.wire.GrantFault
-	(*ClientLimit)(nil),         // 61: claudefs.wire.ClientLimit
-	(*AccessRules)(nil),         // 62: claudefs.wire.AccessRules
-	(*GrantRule)(nil),           // 63: claudefs.wire.GrantRule
-	(*OwnerQuota)(nil),          // 64: claudefs.wire.OwnerQuota
-	(*Node)(nil),                // 65: claudefs.wire.Node
-	(*Device)(nil),              // 66: claudefs.wire.Device
-	(*Slot)(nil),                // 67: claudefs.wire.Slot
-	(*PG)(nil),                  // 68: claudefs.wire.PG
-	(*Map)(nil),                 // 69: claudefs.wire.Map
-	(*SparseMap)(nil),           // 70: claudefs.wire.SparseMap
-	(*Settings)(nil),            // 71: claudefs.wire.Settings
-	(*Job)(nil),                 // 72: claudefs.wire.Job
-	(*Heartbeat)(nil),           // 73: claudefs.wire.Heartbeat
-	(*MountRecovery)(nil),       // 74: claudefs.wire.MountRecovery
-	(*Gateway)(nil),             // 75: claudefs.wire.Gateway
-	(*Gateways)(nil),            // 76: claudefs.wire.Gateways
-	(*GatewaysReply)(nil),       // 77: claudefs.wire.GatewaysReply
-	(*AccessKey)(nil),           // 78: claudefs.wire.AccessKey
-	(*AccessKeys)(nil),          // 79: claudefs.wire.AccessKeys
-	(*AccessKeysReply)(nil),     // 80: claudefs.wire.AccessKeysReply
-	(*Backup)(nil),              // 81: claudefs.wire.Backup
-	(*BackupReply)(nil),         // 82: claudefs.wire.BackupReply
-	(*Keys)(nil),                // 83: claudefs.wire.Keys
-	(*KeysReply)(nil),           // 84: claudefs.wire.KeysReply
-	(*GroupKey)(nil),            // 85: claudefs.wire.GroupKey
-	(*DataKey)(nil),             // 86: claudefs.wire.DataKey
-	(*ServerKeys)(nil),          // 87: claudefs.wire.ServerKeys
-	(*KeyReport)(nil),           // 88: claudefs.wire.KeyReport
-	(*SpaceRequest)(nil),        // 89: claudefs.wire.SpaceRequest
-	(*SpaceGrant)(nil),          // 90: claudefs.wire.SpaceGrant
-	(*Replica)(nil),             // 91: claudefs.wire.Replica
-	(*Fill)(nil),                // 92: claudefs.wire.Fill
-	(*HeartbeatReply)(nil),      // 93: claudefs.wire.HeartbeatReply
-	(*Loss)(nil),                // 94: claudefs.wire.Loss
-	(*Replay)(nil),              // 95: claudefs.wire.Replay
-	(*MappedFile)(nil),          // 96: claudefs.wire.MappedFile
-	(*Breaks)(nil),              // 97: claudefs.wire.Breaks
-	(*StatusRequest)(nil),       // 98: claudefs.wire.StatusRequest
-	(*StatusReply)(nil),         // 99: claudefs.wire.StatusReply
-	(*OverdueSnapshot)(nil),     // 100: claudefs.wire.OverdueSnapshot
-	(*WriteSpace)(nil),          // 101: claudefs.wire.WriteSpace
-	(*SpaceRefusal)(nil),        // 102: claudefs.wire.SpaceRefusal
-	(*FileBackup)(nil),          // 103: claudefs.wire.FileBackup
-	(*Admin)(nil),               // 104: claudefs.wire.Admin
-	(*AdminReply)(nil),          // 105: claudefs.wire.AdminReply
-	(*TopReply)(nil),            // 106: claudefs.wire.TopReply
-	(*OpStats)(nil),             // 107: claudefs.wire.OpStats
-	(*HotDir)(nil),              // 108: claudefs.wire.HotDir
-	(*Trace)(nil),               // 109: claudefs.wire.Trace
-	(*Slow)(nil),                // 110: claudefs.wire.Slow
-	(*SlowOp)(nil),              // 111: claudefs.wire.SlowOp
-	(*OpRecord)(nil),            // 112: claudefs.wire.OpRecord
-	(*OpStage)(nil),             // 113: claudefs.wire.OpStage
-	(*InspectReply)(nil),        // 114: claudefs.wire.InspectReply
-	(*HostReport)(nil),          // 115: claudefs.wire.HostReport
-	(*RoundTrip)(nil),           // 116: claudefs.wire.RoundTrip
-	(*FailedDevice)(nil),        // 117: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),          // 118: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),         // 119: claudefs.wire.ReportShard
-	(*Check)(nil),               // 120: claudefs.wire.Check
-	(*Restripe)(nil),            // 121: claudefs.wire.Restripe
-	(*RestripeReply)(nil),       // 122: claudefs.wire.RestripeReply
-	(*CheckReply)(nil),          // 123: claudefs.wire.CheckReply
-	(*Raft)(nil),                // 124: claudefs.wire.Raft
-	(*Snapshot)(nil),            // 125: claudefs.wire.Snapshot
-	(*SnapshotReply)(nil),       // 126: claudefs.wire.SnapshotReply
-	(*ShardKey)(nil),            // 127: claudefs.wire.ShardKey
-	(*PutShard)(nil),            // 128: claudefs.wire.PutShard
-	(*GetShard)(nil),            // 129: claudefs.wire.GetShard
-	(*ShardRange)(nil),          // 130: claudefs.wire.ShardRange
-	(*GetShardReply)(nil),       // 131: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),        // 132: claudefs.wire.DeleteShards
-	(*ListShards)(nil),          // 133: claudefs.wire.ListShards
-	(*ShardInfo)(nil),           // 134: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil),     // 135: claudefs.wire.ListShardsReply
-	(*SessionFault)(nil),        // 136: claudefs.wire.SessionFault
-	(*FetchState)(nil),          // 137: claudefs.wire.FetchState
-	(*ScheduleFailure)(nil),     // 138: claudefs.wire.ScheduleFailure
-	(*Mute)(nil),                // 139: claudefs.wire.Mute
-	(*Activity)(nil),            // 140: claudefs.wire.Activity
-	(*UseReport)(nil),           // 141: claudefs.wire.UseReport
-	(*Outage)(nil),              // 142: claudefs.wire.Outage
-	(*Part)(nil),                // 143: claudefs.wire.Part
+	(*ACLs)(nil),                // 22: claudefs.wire.ACLs
+	(*Statfs)(nil),              // 23: claudefs.wire.Statfs
+	(*Freed)(nil),               // 24: claudefs.wire.Freed
+	(*Answer)(nil),              // 25: claudefs.wire.Answer
+	(*Quota)(nil),               // 26: claudefs.wire.Quota
+	(*Volume)(nil),              // 27: claudefs.wire.Volume
+	(*DirSnapshot)(nil),         // 28: claudefs.wire.DirSnapshot
+	(*Schedule)(nil),            // 29: claudefs.wire.Schedule
+	(*BackupRecord)(nil),        // 30: claudefs.wire.BackupRecord
+	(*Version)(nil),             // 31: claudefs.wire.Version
+	(*Link)(nil),                // 32: claudefs.wire.Link
+	(*Xattr)(nil),               // 33: claudefs.wire.Xattr
+	(*ScannedInode)(nil),        // 34: claudefs.wire.ScannedInode
+	(*ExtentRow)(nil),           // 35: claudefs.wire.ExtentRow
+	(*MixedRow)(nil),            // 36: claudefs.wire.MixedRow
+	(*Opened)(nil),              // 37: claudefs.wire.Opened
+	(*Lock)(nil),                // 38: claudefs.wire.Lock
+	(*Change)(nil),              // 39: claudefs.wire.Change
+	(*Consumer)(nil),            // 40: claudefs.wire.Consumer
+	(*SessionInfo)(nil),         // 41: claudefs.wire.SessionInfo
+	(*Watch)(nil),               // 42: claudefs.wire.Watch
+	(*Ack)(nil),                 // 43: claudefs.wire.Ack
+	(*WatchReply)(nil),          // 44: claudefs.wire.WatchReply
+	(*Recall)(nil),              // 45: claudefs.wire.Recall
+	(*WaitLock)(nil),            // 46: claudefs.wire.WaitLock
+	(*CA)(nil),                  // 47: claudefs.wire.CA
+	(*Token)(nil),               // 48: claudefs.wire.Token
+	(*Enrolled)(nil),            // 49: claudefs.wire.Enrolled
+	(*Enrol)(nil),               // 50: claudefs.wire.Enrol
+	(*EnrolReply)(nil),          // 51: claudefs.wire.EnrolReply
+	(*JoinQuery)(nil),           // 52: claudefs.wire.JoinQuery
+	(*JoinOffer)(nil),           // 53: claudefs.wire.JoinOffer
+	(*RateLimit)(nil),           // 54: claudefs.wire.RateLimit
+	(*GrantVolume)(nil),         // 55: claudefs.wire.GrantVolume
+	(*Grant)(nil),               // 56: claudefs.wire.Grant
+	(*GrantAncestor)(nil),       // 57: claudefs.wire.GrantAncestor
+	(*Confinement)(nil),         // 58: claudefs.wire.Confinement
+	(*AncestorPermissions)(nil), // 59: claudefs.wire.AncestorPermissions
+	(*EndingToken)(nil),         // 60: claudefs.wire.EndingToken
+	(*GrantFault)(nil),          // 61: claudefs.wire.GrantFault
+	(*ClientLimit)(nil),         // 62: claudefs.wire.ClientLimit
+	(*AccessRules)(nil),         // 63: claudefs.wire.AccessRules
+	(*GrantRule)(nil),           // 64: claudefs.wire.GrantRule
+	(*OwnerQuota)(nil),          // 65: claudefs.wire.OwnerQuota
+	(*Node)(nil),                // 66: claudefs.wire.Node
+	(*Device)(nil),              // 67: claudefs.wire.Device
+	(*Slot)(nil),                // 68: claudefs.wire.Slot
+	(*PG)(nil),                  // 69: claudefs.wire.PG
+	(*Map)(nil),                 // 70: claudefs.wire.Map
+	(*SparseMap)(nil),           // 71: claudefs.wire.SparseMap
+	(*Settings)(nil),            // 72: claudefs.wire.Settings
+	(*Job)(nil),                 // 73: claudefs.wire.Job
+	(*Heartbeat)(nil),           // 74: claudefs.wire.Heartbeat
+	(*MountRecovery)(nil),       // 75: claudefs.wire.MountRecovery
+	(*Gateway)(nil),             // 76: claudefs.wire.Gateway
+	(*Gateways)(nil),            // 77: claudefs.wire.Gateways
+	(*GatewaysReply)(nil),       // 78: claudefs.wire.GatewaysReply
+	(*AccessKey)(nil),           // 79: claudefs.wire.AccessKey
+	(*AccessKeys)(nil),          // 80: claudefs.wire.AccessKeys
+	(*AccessKeysReply)(nil),     // 81: claudefs.wire.AccessKeysReply
+	(*Backup)(nil),              // 82: claudefs.wire.Backup
+	(*BackupReply)(nil),         // 83: claudefs.wire.BackupReply
+	(*Keys)(nil),                // 84: claudefs.wire.Keys
+	(*KeysReply)(nil),           // 85: claudefs.wire.KeysReply
+	(*GroupKey)(nil),            // 86: claudefs.wire.GroupKey
+	(*DataKey)(nil),             // 87: claudefs.wire.DataKey
+	(*ServerKeys)(nil),          // 88: claudefs.wire.ServerKeys
+	(*KeyReport)(nil),           // 89: claudefs.wire.KeyReport
+	(*SpaceRequest)(nil),        // 90: claudefs.wire.SpaceRequest
+	(*SpaceGrant)(nil),          // 91: claudefs.wire.SpaceGrant
+	(*Replica)(nil),             // 92: claudefs.wire.Replica
+	(*Fill)(nil),                // 93: claudefs.wire.Fill
+	(*HeartbeatReply)(nil),      // 94: claudefs.wire.HeartbeatReply
+	(*Loss)(nil),                // 95: claudefs.wire.Loss
+	(*Replay)(nil),              // 96: claudefs.wire.Replay
+	(*MappedFile)(nil),          // 97: claudefs.wire.MappedFile
+	(*Breaks)(nil),              // 98: claudefs.wire.Breaks
+	(*StatusRequest)(nil),       // 99: claudefs.wire.StatusRequest
+	(*StatusReply)(nil),         // 100: claudefs.wire.StatusReply
+	(*OverdueSnapshot)(nil),     // 101: claudefs.wire.OverdueSnapshot
+	(*WriteSpace)(nil),          // 102: claudefs.wire.WriteSpace
+	(*SpaceRefusal)(nil),        // 103: claudefs.wire.SpaceRefusal
+	(*FileBackup)(nil),          // 104: claudefs.wire.FileBackup
+	(*Admin)(nil),               // 105: claudefs.wire.Admin
+	(*AdminReply)(nil),          // 106: claudefs.wire.AdminReply
+	(*TopReply)(nil),            // 107: claudefs.wire.TopReply
+	(*OpStats)(nil),             // 108: claudefs.wire.OpStats
+	(*HotDir)(nil),              // 109: claudefs.wire.HotDir
+	(*Trace)(nil),               // 110: claudefs.wire.Trace
+	(*Slow)(nil),                // 111: claudefs.wire.Slow
+	(*SlowOp)(nil),              // 112: claudefs.wire.SlowOp
+	(*OpRecord)(nil),            // 113: claudefs.wire.OpRecord
+	(*OpStage)(nil),             // 114: claudefs.wire.OpStage
+	(*InspectReply)(nil),        // 115: claudefs.wire.InspectReply
+	(*HostReport)(nil),          // 116: claudefs.wire.HostReport
+	(*RoundTrip)(nil),           // 117: claudefs.wire.RoundTrip
+	(*FailedDevice)(nil),        // 118: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),          // 119: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),         // 120: claudefs.wire.ReportShard
+	(*Check)(nil),               // 121: claudefs.wire.Check
+	(*Restripe)(nil),            // 122: claudefs.wire.Restripe
+	(*RestripeReply)(nil),       // 123: claudefs.wire.RestripeReply
+	(*CheckReply)(nil),          // 124: claudefs.wire.CheckReply
+	(*Raft)(nil),                // 125: claudefs.wire.Raft
+	(*Snapshot)(nil),            // 126: claudefs.wire.Snapshot
+	(*SnapshotReply)(nil),       // 127: claudefs.wire.SnapshotReply
+	(*ShardKey)(nil),            // 128: claudefs.wire.ShardKey
+	(*PutShard)(nil),            // 129: claudefs.wire.PutShard
+	(*GetShard)(nil),            // 130: claudefs.wire.GetShard
+	(*ShardRange)(nil),          // 131: claudefs.wire.ShardRange
+	(*GetShardReply)(nil),       // 132: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),        // 133: claudefs.wire.DeleteShards
+	(*ListShards)(nil),          // 134: claudefs.wire.ListShards
+	(*ShardInfo)(nil),           // 135: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil),     // 136: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),        // 137: claudefs.wire.SessionFault
+	(*FetchState)(nil),          // 138: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil),     // 139: claudefs.wire.ScheduleFailure
+	(*Mute)(nil),                // 140: claudefs.wire.Mute
+	(*Activity)(nil),            // 141: claudefs.wire.Activity
+	(*UseReport)(nil),           // 142: claudefs.wire.UseReport
+	(*Outage)(nil),              // 143: claudefs.wire.Outage
+	(*Part)(nil),                // 144: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
 	7,   // 1: claudefs.wire.Op.extents:type_name -> claudefs.wire.Extent
 	7,   // 2: claudefs.wire.Op.expect:type_name -> claudefs.wire.Extent
 	8,   // 3: claudefs.wire.Op.epochs:type_name -> claudefs.wire.PGEpoch
-	65,  // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
-	66,  // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
-	68,  // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
-	72,  // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
-	37,  // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
-	46,  // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
-	47,  // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
-	48,  // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
-	71,  // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
-	25,  // 13: claudefs.wire.Op.quota:type_name -> claudefs.wire.Quota
+	66,  // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
+	67,  // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
+	69,  // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
+	73,  // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
+	38,  // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
+	47,  // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
+	48,  // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
+	49,  // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
+	72,  // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
+	26,  // 13: claudefs.wire.Op.quota:type_name -> claudefs.wire.Quota
 	9,   // 14: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
 	11,  // 15: claudefs.wire.Command.deadline:type_name -> claudefs.wire.LeaderTime
 	6,   // 16: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
@@ -13651,154 +13737,156 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 18: claudefs.wire.Result.new_dir:type_name -> claudefs.wire.Attr
 	12,  // 19: claudefs.wire.Reply.results:type_name -> claudefs.wire.Result
 	17,  // 20: claudefs.wire.Query.stripes:type_name -> claudefs.wire.StripeRef
-	37,  // 21: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
+	38,  // 21: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
 	15,  // 22: claudefs.wire.Query.scan:type_name -> claudefs.wire.Scan
 	16,  // 23: claudefs.wire.Query.subscription:type_name -> claudefs.wire.Subscription
 	17,  // 24: claudefs.wire.StripeInfo.ref:type_name -> claudefs.wire.StripeRef
 	6,   // 25: claudefs.wire.Dirent.attr:type_name -> claudefs.wire.Attr
-	6,   // 26: claudefs.wire.Answer.attr:type_name -> claudefs.wire.Attr
-	6,   // 27: claudefs.wire.Answer.dir:type_name -> claudefs.wire.Attr
-	21,  // 28: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
-	7,   // 29: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
-	22,  // 30: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
-	69,  // 31: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
-	23,  // 32: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
-	18,  // 33: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
-	19,  // 34: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
-	19,  // 35: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
-	20,  // 36: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
-	37,  // 37: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
-	38,  // 38: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
-	39,  // 39: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
-	40,  // 40: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
-	47,  // 41: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
-	48,  // 42: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
-	36,  // 43: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
-	25,  // 44: claudefs.wire.Answer.room:type_name -> claudefs.wire.Quota
-	26,  // 45: claudefs.wire.Answer.volumes:type_name -> claudefs.wire.Volume
-	27,  // 46: claudefs.wire.Answer.snapshots:type_name -> claudefs.wire.DirSnapshot
-	28,  // 47: claudefs.wire.Answer.schedules:type_name -> claudefs.wire.Schedule
-	29,  // 48: claudefs.wire.Answer.backups:type_name -> claudefs.wire.BackupRecord
-	33,  // 49: claudefs.wire.Answer.inodes:type_name -> claudefs.wire.ScannedInode
-	34,  // 50: claudefs.wire.Answer.rows:type_name -> claudefs.wire.ExtentRow
-	55,  // 51: claudefs.wire.Answer.grants:type_name -> claudefs.wire.Grant
-	61,  // 52: claudefs.wire.Answer.client_limits:type_name -> claudefs.wire.ClientLimit
-	64,  // 53: claudefs.wire.Answer.owner_quotas:type_name -> claudefs.wire.OwnerQuota
-	35,  // 54: claudefs.wire.Answer.sparse_rows:type_name -> claudefs.wire.MixedRow
-	25,  // 55: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
-	30,  // 56: claudefs.wire.Link.version:type_name -> claudefs.wire.Version
-	6,   // 57: claudefs.wire.ScannedInode.attr:type_name -> claudefs.wire.Attr
-	30,  // 58: claudefs.wire.ScannedInode.content:type_name -> claudefs.wire.Version
-	30,  // 59: claudefs.wire.ScannedInode.permissions:type_name -> claudefs.wire.Version
-	30,  // 60: claudefs.wire.ScannedInode.times:type_name -> claudefs.wire.Version
-	31,  // 61: claudefs.wire.ScannedInode.links:type_name -> claudefs.wire.Link
-	32,  // 62: claudefs.wire.ScannedInode.xattrs:type_name -> claudefs.wire.Xattr
-	7,   // 63: claudefs.wire.ExtentRow.extent:type_name -> claudefs.wire.Extent
-	34,  // 64: claudefs.wire.MixedRow.row:type_name -> claudefs.wire.ExtentRow
-	6,   // 65: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
-	7,   // 66: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
-	6,   // 67: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
-	7,   // 68: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
-	42,  // 69: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
-	6,   // 70: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
-	44,  // 71: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
-	37,  // 72: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
-	51,  // 73: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
-	52,  // 74: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
-	54,  // 75: claudefs.wire.Grant.volumes:type_name -> claudefs.wire.GrantVolume
-	53,  // 76: claudefs.wire.Grant.limit:type_name -> claudefs.wire.RateLimit
-	56,  // 77: claudefs.wire.Grant.ancestors:type_name -> claudefs.wire.GrantAncestor
-	55,  // 78: claudefs.wire.Confinement.grant:type_name -> claudefs.wire.Grant
-	58,  // 79: claudefs.wire.Confinement.ancestors:type_name -> claudefs.wire.AncestorPermissions
-	53,  // 80: claudefs.wire.ClientLimit.limit:type_name -> claudefs.wire.RateLimit
-	63,  // 81: claudefs.wire.AccessRules.grants:type_name -> claudefs.wire.GrantRule
-	61,  // 82: claudefs.wire.AccessRules.clients:type_name -> claudefs.wire.ClientLimit
-	53,  // 83: claudefs.wire.GrantRule.limit:type_name -> claudefs.wire.RateLimit
-	25,  // 84: claudefs.wire.OwnerQuota.quota:type_name -> claudefs.wire.Quota
-	67,  // 85: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
-	65,  // 86: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
-	66,  // 87: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
-	68,  // 88: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
-	72,  // 89: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
-	71,  // 90: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
-	57,  // 91: claudefs.wire.Map.confinement:type_name -> claudefs.wire.Confinement
-	70,  // 92: claudefs.wire.Map.sparse:type_name -> claudefs.wire.SparseMap
-	65,  // 93: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
-	66,  // 94: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
-	92,  // 95: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
-	91,  // 96: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
-	89,  // 97: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
-	75,  // 98: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
-	88,  // 99: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
-	53,  // 100: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	140, // 101: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
-	95,  // 102: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
-	94,  // 103: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
-	96,  // 104: claudefs.wire.Heartbeat.mapped_files:type_name -> claudefs.wire.MappedFile
-	74,  // 105: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
-	141, // 106: claudefs.wire.Heartbeat.use:type_name -> claudefs.wire.UseReport
-	75,  // 107: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
-	0,   // 108: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
-	78,  // 109: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
-	78,  // 110: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
-	1,   // 111: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
-	2,   // 112: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
-	85,  // 113: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
-	86,  // 114: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
-	87,  // 115: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
-	62,  // 116: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
-	88,  // 117: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
-	90,  // 118: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
-	53,  // 119: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
-	97,  // 120: claudefs.wire.HeartbeatReply.breaks:type_name -> claudefs.wire.Breaks
-	11,  // 121: claudefs.wire.HeartbeatReply.now:type_name -> claudefs.wire.LeaderTime
-	69,  // 122: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	22,  // 123: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	20,  // 124: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	75,  // 125: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	103, // 126: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	139, // 127: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
-	136, // 128: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
-	94,  // 129: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
-	96,  // 130: claudefs.wire.StatusReply.mapped_files:type_name -> claudefs.wire.MappedFile
-	142, // 131: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
-	15,  // 132: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
-	138, // 133: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
-	60,  // 134: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
-	59,  // 135: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
-	101, // 136: claudefs.wire.StatusReply.write_space:type_name -> claudefs.wire.WriteSpace
-	100, // 137: claudefs.wire.StatusReply.overdue_snapshots:type_name -> claudefs.wire.OverdueSnapshot
-	102, // 138: claudefs.wire.WriteSpace.refusal:type_name -> claudefs.wire.SpaceRefusal
-	55,  // 139: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
-	53,  // 140: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
-	107, // 141: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	108, // 142: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	107, // 143: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	111, // 144: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	112, // 145: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	113, // 146: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	118, // 147: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	92,  // 148: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	117, // 149: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	143, // 150: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	115, // 151: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
-	116, // 152: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
-	134, // 153: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
-	127, // 154: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	19,  // 155: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	127, // 156: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	127, // 157: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	130, // 158: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
-	127, // 159: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	127, // 160: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	127, // 161: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	134, // 162: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	91,  // 163: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	164, // [164:164] is the sub-list for method output_type
-	164, // [164:164] is the sub-list for method input_type
-	164, // [164:164] is the sub-list for extension type_name
-	164, // [164:164] is the sub-list for extension extendee
-	0,   // [0:164] is the sub-list for field type_name
+	22,  // 26: claudefs.wire.Dirent.acls:type_name -> claudefs.wire.ACLs
+	6,   // 27: claudefs.wire.Answer.attr:type_name -> claudefs.wire.Attr
+	6,   // 28: claudefs.wire.Answer.dir:type_name -> claudefs.wire.Attr
+	21,  // 29: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
+	7,   // 30: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
+	23,  // 31: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
+	70,  // 32: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
+	24,  // 33: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
+	18,  // 34: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
+	19,  // 35: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
+	19,  // 36: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
+	20,  // 37: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
+	38,  // 38: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
+	39,  // 39: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
+	40,  // 40: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
+	41,  // 41: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
+	48,  // 42: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
+	49,  // 43: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
+	37,  // 44: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
+	26,  // 45: claudefs.wire.Answer.room:type_name -> claudefs.wire.Quota
+	27,  // 46: claudefs.wire.Answer.volumes:type_name -> claudefs.wire.Volume
+	28,  // 47: claudefs.wire.Answer.snapshots:type_name -> claudefs.wire.DirSnapshot
+	29,  // 48: claudefs.wire.Answer.schedules:type_name -> claudefs.wire.Schedule
+	30,  // 49: claudefs.wire.Answer.backups:type_name -> claudefs.wire.BackupRecord
+	34,  // 50: claudefs.wire.Answer.inodes:type_name -> claudefs.wire.ScannedInode
+	35,  // 51: claudefs.wire.Answer.rows:type_name -> claudefs.wire.ExtentRow
+	56,  // 52: claudefs.wire.Answer.grants:type_name -> claudefs.wire.Grant
+	62,  // 53: claudefs.wire.Answer.client_limits:type_name -> claudefs.wire.ClientLimit
+	65,  // 54: claudefs.wire.Answer.owner_quotas:type_name -> claudefs.wire.OwnerQuota
+	36,  // 55: claudefs.wire.Answer.sparse_rows:type_name -> claudefs.wire.MixedRow
+	22,  // 56: claudefs.wire.Answer.acls:type_name -> claudefs.wire.ACLs
+	26,  // 57: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
+	31,  // 58: claudefs.wire.Link.version:type_name -> claudefs.wire.Version
+	6,   // 59: claudefs.wire.ScannedInode.attr:type_name -> claudefs.wire.Attr
+	31,  // 60: claudefs.wire.ScannedInode.content:type_name -> claudefs.wire.Version
+	31,  // 61: claudefs.wire.ScannedInode.permissions:type_name -> claudefs.wire.Version
+	31,  // 62: claudefs.wire.ScannedInode.times:type_name -> claudefs.wire.Version
+	32,  // 63: claudefs.wire.ScannedInode.links:type_name -> claudefs.wire.Link
+	33,  // 64: claudefs.wire.ScannedInode.xattrs:type_name -> claudefs.wire.Xattr
+	7,   // 65: claudefs.wire.ExtentRow.extent:type_name -> claudefs.wire.Extent
+	35,  // 66: claudefs.wire.MixedRow.row:type_name -> claudefs.wire.ExtentRow
+	6,   // 67: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
+	7,   // 68: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
+	6,   // 69: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
+	7,   // 70: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
+	43,  // 71: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
+	6,   // 72: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
+	45,  // 73: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
+	38,  // 74: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
+	52,  // 75: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
+	53,  // 76: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
+	55,  // 77: claudefs.wire.Grant.volumes:type_name -> claudefs.wire.GrantVolume
+	54,  // 78: claudefs.wire.Grant.limit:type_name -> claudefs.wire.RateLimit
+	57,  // 79: claudefs.wire.Grant.ancestors:type_name -> claudefs.wire.GrantAncestor
+	56,  // 80: claudefs.wire.Confinement.grant:type_name -> claudefs.wire.Grant
+	59,  // 81: claudefs.wire.Confinement.ancestors:type_name -> claudefs.wire.AncestorPermissions
+	54,  // 82: claudefs.wire.ClientLimit.limit:type_name -> claudefs.wire.RateLimit
+	64,  // 83: claudefs.wire.AccessRules.grants:type_name -> claudefs.wire.GrantRule
+	62,  // 84: claudefs.wire.AccessRules.clients:type_name -> claudefs.wire.ClientLimit
+	54,  // 85: claudefs.wire.GrantRule.limit:type_name -> claudefs.wire.RateLimit
+	26,  // 86: claudefs.wire.OwnerQuota.quota:type_name -> claudefs.wire.Quota
+	68,  // 87: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
+	66,  // 88: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
+	67,  // 89: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
+	69,  // 90: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
+	73,  // 91: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
+	72,  // 92: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
+	58,  // 93: claudefs.wire.Map.confinement:type_name -> claudefs.wire.Confinement
+	71,  // 94: claudefs.wire.Map.sparse:type_name -> claudefs.wire.SparseMap
+	66,  // 95: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
+	67,  // 96: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
+	93,  // 97: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
+	92,  // 98: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
+	90,  // 99: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
+	76,  // 100: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
+	89,  // 101: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
+	54,  // 102: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
+	141, // 103: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	96,  // 104: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
+	95,  // 105: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
+	97,  // 106: claudefs.wire.Heartbeat.mapped_files:type_name -> claudefs.wire.MappedFile
+	75,  // 107: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
+	142, // 108: claudefs.wire.Heartbeat.use:type_name -> claudefs.wire.UseReport
+	76,  // 109: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
+	0,   // 110: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
+	79,  // 111: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
+	79,  // 112: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
+	1,   // 113: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
+	2,   // 114: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
+	86,  // 115: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
+	87,  // 116: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
+	88,  // 117: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
+	63,  // 118: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
+	89,  // 119: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
+	91,  // 120: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	54,  // 121: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
+	98,  // 122: claudefs.wire.HeartbeatReply.breaks:type_name -> claudefs.wire.Breaks
+	11,  // 123: claudefs.wire.HeartbeatReply.now:type_name -> claudefs.wire.LeaderTime
+	70,  // 124: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	23,  // 125: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	20,  // 126: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	76,  // 127: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
+	104, // 128: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
+	140, // 129: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
+	137, // 130: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	95,  // 131: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
+	97,  // 132: claudefs.wire.StatusReply.mapped_files:type_name -> claudefs.wire.MappedFile
+	143, // 133: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	15,  // 134: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
+	139, // 135: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	61,  // 136: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
+	60,  // 137: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
+	102, // 138: claudefs.wire.StatusReply.write_space:type_name -> claudefs.wire.WriteSpace
+	101, // 139: claudefs.wire.StatusReply.overdue_snapshots:type_name -> claudefs.wire.OverdueSnapshot
+	103, // 140: claudefs.wire.WriteSpace.refusal:type_name -> claudefs.wire.SpaceRefusal
+	56,  // 141: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	54,  // 142: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	108, // 143: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	109, // 144: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	108, // 145: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	112, // 146: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	113, // 147: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	114, // 148: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	119, // 149: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	93,  // 150: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	118, // 151: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	144, // 152: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	116, // 153: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
+	117, // 154: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
+	135, // 155: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
+	128, // 156: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	19,  // 157: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	128, // 158: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	128, // 159: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	131, // 160: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
+	128, // 161: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	128, // 162: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	128, // 163: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	135, // 164: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	92,  // 165: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	166, // [166:166] is the sub-list for method output_type
+	166, // [166:166] is the sub-list for method input_type
+	166, // [166:166] is the sub-list for extension type_name
+	166, // [166:166] is the sub-list for extension extendee
+	0,   // [0:166] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -13808,14 +13896,14 @@ func file_wire_wirepb_wire_proto_init() {
 	}
 	file_wire_wirepb_monitor_proto_init()
 	file_wire_wirepb_use_proto_init()
-	file_wire_wirepb_wire_proto_msgTypes[38].OneofWrappers = []any{}
+	file_wire_wirepb_wire_proto_msgTypes[39].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   137,
+			NumMessages:   138,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

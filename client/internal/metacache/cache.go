@@ -42,6 +42,8 @@ type shard struct {
 	names  twogen.Map[nameKey, cachedName]
 	values twogen.Map[ValueKey, Value]
 	opened twogen.Map[cfs.Ino, Open]
+	kept   twogen.Map[cfs.Ino, Grant]
+	acls   aclCache
 	// the generation at which an inode had no extended attributes
 	noXattrs  twogen.Map[cfs.Ino, uint64]
 	listings  map[cfs.Ino]*listing

@@ -50,6 +50,9 @@ func (c *Cache) Begin(g Grant, ops []cfs.Op, resolve func(dir cfs.Ino, name stri
 			ch.addName(op.Dir, op.Name, resolve)
 			ch.addName(op.NewDir, op.NewName, resolve)
 			ch.addInode(op.Ino)
+		case cfs.OpSetXattr, cfs.OpRemoveXattr:
+			ch.addInode(op.Ino)
+			c.evictACLs(op)
 		default:
 			ch.addInode(op.Ino)
 		}

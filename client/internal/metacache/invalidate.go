@@ -70,6 +70,7 @@ func (c *Cache) NoteLeaseReturned(i cfs.Ino) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	sl.returned = c.seq.Add(1)
+	s.acls.entries.Delete(i) // That lease may have been the only one, so no recall would follow.
 }
 
 // RecalledSince reports whether an inode has been recalled since g.

@@ -59,3 +59,23 @@ func (c *Cache) Open(i cfs.Ino, leaseGen uint64) (Open, bool) {
 	}
 	return o, ok && sl.covers(o.Grant, leaseGen)
 }
+
+// PutKept records that the leader counts an inode as kept by this session (see cfs.Ino.Kept). Like
+// an Open, that ends with the inode's lease.
+func (c *Cache) PutKept(i cfs.Ino, g Grant) {
+	s, sl := c.attrAt(i)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if sl.covers(g, g.LeaseGen) {
+		s.kept.Put(i, g, maxCached)
+	}
+}
+
+// Kept reports whether the record of PutKept is still leased.
+func (c *Cache) Kept(i cfs.Ino, leaseGen uint64) bool {
+	s, sl := c.attrAt(i)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	g, ok := s.kept.Get(i, maxCached)
+	return ok && sl.covers(g, leaseGen)
+}

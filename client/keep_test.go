@@ -1,0 +1,86 @@
+package client_test
+
+import (
+	"testing"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+)
+
+func keep(t *testing.T, c *client.Client, i cfs.Ino) (release func()) {
+	t.Helper()
+	release, err := c.Keep(t.Context(), i)
+	must(t, err)
+	return release
+}
+
+func TestKeepingAFileAgainNeedsNoQuery(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		cl := newCluster(t, oneDevice)
+		c, ino := cl.mount(t), cl.existing(t, "f", cfs.ModeRegular|0o644)
+		keep(t, c, ino)()
+		queries := cl.countQueries()
+		for range 20 {
+			keep(t, c, ino)()
+		}
+		if n := queries(cfs.QueryGetAttr); n != 0 {
+			t.Errorf("20 more keeps took %d queries", n)
+		}
+
+		// The leader drops its record if the client answers that the file is closed.
+		client.ProbeKept(c, ino)
+		_, err := c.GetAttr(t.Context(), ino)
+		must(t, err)
+		queries = cl.countQueries()
+		keep(t, c, ino)()
+		if n := queries(cfs.QueryGetAttr); n != 1 {
+			t.Errorf("a keep after a probe took %d queries, want 1", n)
+		}
+	})
+}
+
+func TestRemovalFindsARepeatedKeep(t *testing.T) {
+	// Each event comes between a keep that has ended and the one that the removal must find.
+	events := map[string]func(t *testing.T, cl *cluster, other *client.Client, ino cfs.Ino){
+		"nothing":    func(*testing.T, *cluster, *client.Client, cfs.Ino) {},
+		"new leader": func(_ *testing.T, cl *cluster, _ *client.Client, _ cfs.Ino) { cl.restartLeader() },
+		"removal of another name": func(t *testing.T, _ *cluster, other *client.Client, ino cfs.Ino) {
+			_, err := other.Link(t.Context(), me, ino, cfs.RootIno, "second")
+			must(t, err)
+			must(t, other.Unlink(t.Context(), me, cfs.RootIno, "second"))
+		},
+	}
+	for name, event := range events {
+		runInBubble(t, name, func(t *testing.T) {
+			cl, ctx := newCluster(t, oneDevice), t.Context()
+			c, other, ino := cl.mount(t), cl.mount(t), cl.existing(t, "f", cfs.ModeRegular|0o644)
+			keep(t, c, ino)()
+			event(t, cl, other, ino)
+			_, err := c.GetAttr(ctx, ino) // Cached attributes alone must not pass for a registration.
+			must(t, err)
+
+			release := keep(t, c, ino)
+			must(t, other.Unlink(ctx, me, cfs.RootIno, "f"))
+			if !cl.exists(ino) {
+				t.Fatal("the removal has deleted a kept file")
+			}
+			release()
+			cl.awaitDeleted(ino)
+		})
+	}
+}
+
+func TestRemovedFileCannotBeKeptAgain(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		cl := newCluster(t, oneDevice)
+		c := cl.mount(t, writeBehind)
+		for _, remover := range []*client.Client{c, cl.mount(t)} {
+			ino := cl.existing(t, "f", cfs.ModeRegular|0o644)
+			keep(t, c, ino)()
+			must(t, remover.Unlink(t.Context(), me, cfs.RootIno, "f"))
+			_, err := c.Keep(t.Context(), ino)
+			wantKind(t, err, cfs.Stale)
+			must(t, remover.SyncAll(t.Context()))
+		}
+	})
+}
