@@ -12,6 +12,16 @@ if [[ $("${cc[@]}" -print-file-name=libstdc++.so 2>/dev/null) != /* ]]; then
   echo "build-query: cfs-query needs a C++ toolchain: install g++" >&2
   exit 3
 fi
+
+# Another commit of DuckDB may contain other third-party code.
+libraries=$(CGO_ENABLED=1 go list -f '{{.Dir}}' "go.duckdb.org/libduckdb/linux-$(go env GOARCH)")
+commit=$(sed -nE 's/^ *"source": "([0-9a-f]+)",?$/\1/p' "$libraries/provenance.json")
+if ! grep -qxF "DuckDB commit: $commit" packaging/duckdb-notices.txt; then
+  echo "build-query: packaging/duckdb-notices.txt is not for DuckDB's commit $commit:" \
+    "update it as CONTRIBUTING.md describes" >&2
+  exit 1
+fi
+
 mkdir -p bin
 # Tests of several packages may call this at once.
 CGO_ENABLED=1 flock bin go build "$@" -buildvcs=false -ldflags='-s -w' -o bin/cfs-query ./cmd/cfs-query

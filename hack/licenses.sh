@@ -28,5 +28,9 @@ imports=$(go list -deps "$@")
 if grep -qxF "$module/mgmt/internal/ui" <<<"$imports"; then
   install -D -m 644 -t "$out/dashboard" mgmt/internal/ui/dist/licenses.txt
 fi
+# DuckDB's Go modules have only its own licence, and none of the code that it bundles.
+if grep -qxF "$module/cmd/cfs-query" <<<"$imports"; then
+  install -D -m 644 packaging/duckdb-notices.txt "$out/duckdb/notices.txt"
+fi
 # Copies from the module cache are read-only.
 chmod -R u=rwX,go=rX "$out"

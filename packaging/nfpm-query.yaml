@@ -7,7 +7,10 @@ version_schema: none
 section: admin
 priority: optional
 maintainer: The ClaudeFS project <claudefs@example.invalid>
-license: Apache-2.0 AND MIT
+# The Go modules, and the components in duckdb-notices.txt.
+license: >-
+  Apache-2.0 AND BSD-2-Clause AND BSD-3-Clause AND BSL-1.0 AND ICU AND MIT AND PostgreSQL AND
+  Unicode-3.0 AND Unicode-DFS-2015 AND Zlib AND dtoa
 umask: 0o022
 description: |
   SQL engine for the management server of ClaudeFS

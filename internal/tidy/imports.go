@@ -243,6 +243,9 @@ func modulesAllowed(p *Package) []Violation {
 // barred is why p may not import path from outside this module; "" if it may.
 func barred(p *Package, path string) string {
 	if path == "C" {
+		if p.Dir == "cmd/cfs-query" { // It links DuckDB.
+			return ""
+		}
 		return "CGO_ENABLED=0 builds everything"
 	}
 	first, _, _ := strings.Cut(path, "/")

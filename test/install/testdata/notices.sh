@@ -27,4 +27,5 @@ for package in claudefs{,-dev,-query}; do
 done
 
 grep -rq 'DuckDB Foundation' "$work/share/doc/claudefs-query/licenses/go.duckdb.org"
+cmp packaging/duckdb-notices.txt "$work/share/doc/claudefs-query/licenses/duckdb/notices.txt"
 grep -qx '== react ==' "$work/share/doc/claudefs/licenses/dashboard/licenses.txt"
