@@ -184,6 +184,18 @@ acceptance: deps build ## the long tests: rolling upgrade, faults, linearizabili
 gate: deps build ## measure against perf/targets/ci: fail on a missed limit or floor, print each missed target
 	bin/cfs-perf gate --profile ci $(if $(GATE),--bench $(GATE)) $(GATE_FLAGS)
 
+##@ Known vulnerabilities (these query public databases)
+
+.PHONY: govulncheck
+govulncheck: ## report vulnerable code that the Go packages reach, in modules and in the standard library
+	@hack/deps.sh test
+	tool=$$(CGO_ENABLED=0 $(GO) tool -modfile=hack/govulncheck.mod -n govulncheck); CGO_ENABLED=1 "$$tool" $(PKG)
+
+.PHONY: npm-audit
+npm-audit: ## report vulnerable npm packages in the dashboard's bundle (installs Node.js)
+	@hack/deps.sh dashboard
+	cd $(WEB) && npm audit --omit=dev
+
 ##@ Building and dependencies
 
 .PHONY: smb

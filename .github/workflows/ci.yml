@@ -39,10 +39,19 @@ jobs:
             { echo "the tag differs from Current in internal/version/version.go" >&2; exit 1; }
       - name: Choose the steps
         id: choose
+        env:
+          NIGHTLY_RUNNER: ${{ vars.NIGHTLY_RUNNER }}
         run: |
           case $GITHUB_EVENT_NAME/$GITHUB_REF_TYPE in
-          schedule/* | workflow_dispatch/*) groups=(nightly) ;;
-          push/tag) groups=(default restricted release) ;;
+          schedule/* | workflow_dispatch/*)
+            groups=(nightly advisories)
+            if [[ -n $NIGHTLY_RUNNER ]]; then
+              groups+=(large)
+            else
+              echo "::notice::The large steps are skipped, because the variable NIGHTLY_RUNNER is not set."
+            fi
+            ;;
+          push/tag) groups=(default restricted advisories release) ;;
           *) groups=(default restricted) ;;
           esac
           steps=$(.ci/run --list "${groups[@]}" | jq --raw-input --null-input --compact-output '[inputs]')
@@ -55,7 +64,7 @@ jobs:
       fail-fast: false
       matrix:
         step: ${{ fromJSON(needs.plan.outputs.steps) }}
-    # The nightly steps need up to 23 GiB of memory, which is more than a standard runner has.
+    # The large steps need up to 23 GiB of memory, which is more than a standard runner has.
     runs-on: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && vars.NIGHTLY_RUNNER || 'ubuntu-24.04' }}
     timeout-minutes: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 360 || 90 }}
     container:
@@ -73,6 +82,11 @@ jobs:
           persist-credentials: false
       - name: Trust the checkout, which belongs to the runner's user
         run: git config --system safe.directory '*'
+      # The setting is the host's, so it also binds the tests' unprivileged user in this container.
+      - name: Allow unprivileged user namespaces, which Ubuntu's AppArmor forbids
+        run: |
+          setting=/proc/sys/kernel/apparmor_restrict_unprivileged_userns
+          [[ ! -e $setting ]] || echo 0 >"$setting"
       - uses: actions/setup-go@v6
         with:
           go-version-file: go.mod

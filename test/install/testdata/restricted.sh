@@ -77,7 +77,12 @@ restrict -without root "${shell[@]}" 'with_mount; late_failure'
 restrict -without fuse "${shell[@]}" without_mount
 restrict -without all "${shell[@]}" 'without_mount; late_failure'
 # Root of a rootless container can mount, but cannot write to /run.
-restrict -without root unshare -Urm "${shell[@]}" with_mount
+# The host may forbid a user's namespaces, as Ubuntu's AppArmor does, even in a privileged container.
+if refusal=$(restrict -without root unshare -Urm true 2>&1); then
+  restrict -without root unshare -Urm "${shell[@]}" with_mount
+else
+  echo "skipped the rootless container: this machine refuses a user's namespaces: $refusal"
+fi
 mkdir -m 1777 /var/tmp/shared
 restrict -without root "${shell[@]}" in_shared_directory
 rmdir /var/tmp/shared
