@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin/internal/conn"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 )
 
 // SetOwnerQuota replaces the quota of a user or group in the volume at a path; see cfs.OwnerQuota
@@ -19,7 +20,7 @@ func (c *Client) SetOwnerQuota(ctx context.Context, dir string, o cfs.OwnerQuota
 	if err != nil {
 		return err
 	}
-	err = c.changeVolumes(ctx, dir, nil, cfs.Op{Kind: cfs.OpSetOwnerQuota, Ino: v.Root, Flags: uint32(o.Kind), Index: uint64(o.ID), Quota: o.Quota})
+	err = c.changeVolumes(ctx, dir, nil, ops.SetOwnerQuota{Root: v.Root, OwnerKind: o.Kind, OwnerID: uint64(o.ID), Quota: o.Quota}.Op())
 	for err == nil && opt.Wait {
 		a, queryErr := c.conn().Query(ctx, &cfs.Query{Kind: cfs.QueryOwnerQuotas, Ino: v.Root, Limit: 1})
 		if queryErr != nil || len(a.Volumes) == 0 || a.Volumes[0].State == cfs.VolumeReady {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/healthcheck"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/internal/printable"
 )
 
@@ -177,9 +178,9 @@ func (c *Client) SetSchedule(ctx context.Context, s Schedule) error {
 	if err != nil {
 		return err
 	}
-	return c.changeVolumes(ctx, s.Path, nil, cfs.Op{
-		Kind: cfs.OpSetSchedule, Ino: a.Ino, Name: s.Name, Index: uint64(s.Every), Flags: uint32(s.Keep), Attr: cfs.Attr{Size: uint64(s.MountedLimit)},
-	})
+	return c.changeVolumes(ctx, s.Path, nil, ops.SetSchedule{
+		Dir: a.Ino, Name: s.Name, Every: s.Every, Keep: uint32(s.Keep), MountedLimit: s.MountedLimit,
+	}.Op())
 }
 
 // RemoveSchedule removes a schedule. The snapshots that it has taken stay.
@@ -195,7 +196,7 @@ func (c *Client) RemoveSchedule(ctx context.Context, dir, name string) error {
 	if !slices.ContainsFunc(all, func(s Schedule) bool { return s.Name == name }) {
 		return cfs.Errorf("", cfs.NotFound, `%q has no schedule named %q: see "cfs admin snapshot schedule list"`, dir, name)
 	}
-	return c.changeVolumes(ctx, dir, nil, cfs.Op{Kind: cfs.OpSetSchedule, Ino: a.Ino, Name: name})
+	return c.changeVolumes(ctx, dir, nil, ops.SetSchedule{Dir: a.Ino, Name: name}.Op())
 }
 
 // Schedules returns the schedules of a directory, or all schedules if dir is empty. They are

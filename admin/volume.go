@@ -11,6 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin/internal/conn"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -158,8 +159,8 @@ type VolumeSpec struct {
 	Scratch, InheritsQuotas bool
 }
 
-func (s VolumeSpec) op() cfs.Op {
-	op := cfs.Op{Kind: cfs.OpSetVolume, Exclusive: true, Quota: s.Quota}
+func (s VolumeSpec) op() ops.SetVolume {
+	op := ops.SetVolume{Create: true, Quota: s.Quota}
 	if s.Scratch {
 		op.Flags |= cfs.VolumeScratch
 	}
@@ -183,22 +184,22 @@ func (c *Client) CreateVolumeWith(ctx context.Context, dir string, spec VolumeSp
 	attr, err := c.liveDir(ctx, dir)
 	if errors.Is(err, cfs.NotFound) {
 		attr, err = c.liveDir(ctx, path.Dir(path.Clean(dir)))
-		op.Dir, op.Name = attr.Ino, path.Base(path.Clean(dir))
+		op.Parent, op.Name = attr.Ino, path.Base(path.Clean(dir))
 	} else {
-		op.Ino = attr.Ino
+		op.Root = attr.Ino
 	}
 	if err != nil {
 		return nil, err
 	}
 	if v, err := c.volumeByID(ctx, attr.Volume); err != nil {
 		return nil, err
-	} else if v != nil && v.Root == op.Ino {
+	} else if v != nil && v.Root == op.Root {
 		if op.Flags&cfs.VolumeScratch == 0 || v.ScratchSince != 0 {
 			return nil, exists
 		}
-		op.Exclusive, op.Quota = false, cfs.Quota{Bytes: cmp.Or(op.Quota.Bytes, v.Quota.Bytes), Inodes: cmp.Or(op.Quota.Inodes, v.Quota.Inodes)}
+		op.Create, op.Quota = false, cfs.Quota{Bytes: cmp.Or(op.Quota.Bytes, v.Quota.Bytes), Inodes: cmp.Or(op.Quota.Inodes, v.Quota.Inodes)}
 	}
-	if err := c.changeVolumes(ctx, dir, exists, op); err != nil {
+	if err := c.changeVolumes(ctx, dir, exists, op.Op()); err != nil {
 		return nil, err
 	}
 	v, err := c.volumeAt(ctx, dir)
@@ -220,7 +221,7 @@ func (c *Client) SetQuota(ctx context.Context, dir string, quota cfs.Quota) (*Vo
 	if err != nil {
 		return nil, err
 	}
-	if err := c.changeVolumes(ctx, dir, nil, cfs.Op{Kind: cfs.OpSetVolume, Ino: v.Root, Quota: quota}); err != nil {
+	if err := c.changeVolumes(ctx, dir, nil, ops.SetVolume{Root: v.Root, Quota: quota}.Op()); err != nil {
 		return nil, err
 	}
 	return c.Volume(ctx, dir)

@@ -268,7 +268,8 @@ type PGEpoch struct {
 }
 
 // Op is one operation. It is flat, as a submission queue entry or a FUSE
-// request is: Kind says which fields it reads (see OpKind), the others are zero.
+// request is: Kind says which fields it reads (see OpKind), the others are zero. Within this module,
+// package internal/ops builds and reads the operations that borrow a field for another meaning.
 type Op struct {
 	Kind      OpKind
 	Ino       Ino

@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/client/internal/commitqueue"
 	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/client/internal/session"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/internal/optrace"
 )
 
@@ -94,7 +95,10 @@ func (n *inode) nextCommitLocked() *commit {
 }
 
 func (n *inode) writeOpLocked(chunks []*chunk) cfs.Op {
-	op := cfs.Op{Kind: cfs.OpWrite, Ino: n.ino, Exclusive: chunks[0].atEnd}
+	op := cfs.Op{Kind: cfs.OpWrite, Ino: n.ino}
+	if chunks[0].atEnd {
+		ops.MarkAppend(&op)
+	}
 	op.Attr.MtimeNS = n.dirty.wroteNS // The last write may have gone into an earlier chunk.
 	if n.isSharedLocked() {
 		op.Mask = cfs.SetCtime // Another client may have raised it beyond wroteNS.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/loss"
+	"github.com/claudefs/claudefs/internal/ops"
 )
 
 // Losses returns the client's ledger. A mount adds what its previous daemon has lost, and checks
@@ -35,23 +36,12 @@ func (c *Client) lossReported(i cfs.Ino, lostAt time.Time) {
 	c.inodes.settle(n)
 }
 
-// dirOfNewName returns the directory to which an operation adds a name, or 0.
-func dirOfNewName(op *cfs.Op) cfs.Ino {
-	switch {
-	case op.Kind == cfs.OpRename:
-		return op.NewDir
-	case op.Name != "" && (op.Kind == cfs.OpCreate || op.Kind == cfs.OpLink):
-		return op.Dir
-	}
-	return 0
-}
-
 // checkNames returns an error if a command's change of names would follow a loss that the caller's
 // job does not know of.
-func (c *core) checkNames(caller loss.Caller, ops []cfs.Op) (err error) {
-	for i := range ops {
-		op := &ops[i]
-		if dir := dirOfNewName(op); dir != 0 {
+func (c *core) checkNames(caller loss.Caller, command []cfs.Op) (err error) {
+	for i := range command {
+		op := &command[i]
+		if dir := ops.DirOfNewName(op); dir != 0 {
 			err = cmp.Or(err, c.ledger.Check(caller, loss.NewName, dir))
 		} else if op.Kind == cfs.OpUnlink || op.Kind == cfs.OpRmdir {
 			err = cmp.Or(err, c.ledger.Check(caller, loss.RemoveName, op.Dir))
@@ -67,7 +57,7 @@ func (wb *writeBehind) recordLostOp(p *queuedOp, cause error) {
 	if p.Renamed != 0 {
 		in.Inodes = append(in.Inodes, p.Renamed)
 	}
-	if dir := dirOfNewName(&p.Ops[0]); dir != 0 && !p.createsUnfinishedFile() {
+	if dir := ops.DirOfNewName(&p.Ops[0]); dir != 0 && !p.createsUnfinishedFile() {
 		in.Dirs, in.Closed = markerDirsFrom(dir, wb.salvage.knownLink), true
 	}
 	wb.ledger.Record(in)

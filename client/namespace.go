@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/internal/loss"
+	"github.com/claudefs/claudefs/internal/ops"
 )
 
 // Lookup finds a name in a directory.
@@ -282,14 +283,14 @@ func (c *Client) entryOp(ctx context.Context, cred cfs.Cred, op cfs.Op) (a cfs.A
 // doNaming executes a change of a directory's entries, followed by the operations in then, as one
 // command. The command also acquires the directory if that pays. The result is that of op.
 func (c *Client) doNaming(ctx context.Context, cred cfs.Cred, op cfs.Op, then ...cfs.Op) (*cfs.Result, error) {
-	ops := append([]cfs.Op{op}, then...)
+	command := append([]cfs.Op{op}, then...)
 	s := c.sessions.Current()
 	g := c.local.grant(s)
 	acquire, slice := c.writeBehind.mayAcquire(ctx, &op)
 	if acquire {
-		ops = append(ops, cfs.Op{Kind: cfs.OpAcquire, Ino: op.Dir, Hold: slice})
+		command = append(command, ops.Acquire{Ino: op.Dir, Slice: slice}.Op())
 	}
-	res, err := c.do(ctx, cred, ops...)
+	res, err := c.do(ctx, cred, command...)
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 )
 
 // maxPublishXattrs bounds Publication.Xattrs, well below the operations of one command.
@@ -133,5 +134,5 @@ func (c *Client) PruneDir(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name 
 			return cfs.E("rmdir", cfs.NotEmpty, nil)
 		}
 	}
-	return c.removal(ctx, cred, cfs.Op{Kind: cfs.OpRmdir, Dir: dir, Name: name, Ino: target, Exclusive: true})
+	return c.removal(ctx, cred, ops.PruneDir(dir, name, target))
 }

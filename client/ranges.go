@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/internal/stride"
 	"github.com/claudefs/claudefs/perm"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -87,7 +88,7 @@ func (n *inode) requestRangeLocked(ctx context.Context, want stride.Pattern) {
 	s := c.sessions.Current()
 	if holder, _ := n.state.RangeHolder(); holder != s.ID {
 		n.mu.Unlock()
-		err = c.submit(ctx, s, cfs.Op{Kind: cfs.OpSetRangeHolder, Ino: n.ino, Hold: true})
+		err = c.submit(ctx, s, ops.RangeHolder{Ino: n.ino, Holds: true}.Op())
 		if n.mu.Lock(); err != nil {
 			return
 		}
@@ -154,7 +155,7 @@ func (n *inode) returnRanges() {
 	holder, _ := n.state.RangeHolder()
 	n.mu.Unlock()
 	if s := c.sessions.Current(); err == nil && holder == s.ID {
-		err = c.submit(c.ctx, s, cfs.Op{Kind: cfs.OpSetRangeHolder, Ino: n.ino})
+		err = c.submit(c.ctx, s, ops.RangeHolder{Ino: n.ino}.Op())
 	}
 	if err != nil { // The record ends with the session, and costs a recall at most.
 		c.log.Debug("failed to return range leases", "ino", uint64(n.ino), "err", err)

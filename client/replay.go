@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/session"
+	"github.com/claudefs/claudefs/internal/ops"
 )
 
 // replay commits what the client has buffered when it learns that its session was absent (see
@@ -99,7 +100,7 @@ func (r *replay) fenceIfChanged(s *session.Session, n *inode) error {
 	if r.c.frontEnd.observer.Load() == nil || !n.isOpen() {
 		return nil
 	}
-	err := r.c.submit(r.c.ctx, s, cfs.Op{Kind: cfs.OpSurrender, Ino: n.ino, Exclusive: true})
+	err := r.c.submit(r.c.ctx, s, ops.Surrender{Ino: n.ino, FailIfSuperseded: true}.Op())
 	if errors.Is(err, cfs.NoSession) || r.c.ctx.Err() != nil {
 		return cmp.Or(err, r.c.ctx.Err())
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/claudefs/claudefs/client/internal/commitqueue"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/internal/expiry"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -49,7 +50,7 @@ func (c *Client) TakeService(ctx context.Context, name string, from cfs.SessionI
 		return nil, err
 	}
 	// A late command would fence a gateway that was promoted after this one.
-	op := cfs.Op{Kind: cfs.OpService, Flags: uint32(cfs.ServiceTake), Name: name, Sess: from}
+	op := ops.Service{Name: name, Step: cfs.ServiceTake, LastHolder: from}.Op()
 	switch _, err := c.do(expiry.Enforce(ctx), cfs.Cred{}, op); cfs.KindOf(err) {
 	case cfs.KindOK:
 		return &Service{c: c, name: name, session: s}, nil
@@ -84,14 +85,14 @@ func (s *Service) Records(ctx context.Context) (records []string, _ error) {
 // Update adds records, and then removes others. Each has the form of a file's name. A large update
 // is not atomic.
 func (s *Service) Update(ctx context.Context, add, remove []string) error {
-	var ops []cfs.Op
+	var steps []cfs.Op
 	for _, record := range add {
-		ops = append(ops, cfs.Op{Kind: cfs.OpService, Flags: uint32(cfs.ServiceAdd), Name: s.name, NewName: record})
+		steps = append(steps, ops.Service{Name: s.name, Step: cfs.ServiceAdd, Record: record}.Op())
 	}
 	for _, record := range remove {
-		ops = append(ops, cfs.Op{Kind: cfs.OpService, Flags: uint32(cfs.ServiceRemove), Name: s.name, NewName: record})
+		steps = append(steps, ops.Service{Name: s.name, Step: cfs.ServiceRemove, Record: record}.Op())
 	}
-	for batch := range slices.Chunk(ops, commitqueue.MaxOps) {
+	for batch := range slices.Chunk(steps, commitqueue.MaxOps) {
 		if err := s.c.submit(ctx, s.session, batch...); err != nil {
 			return err
 		}

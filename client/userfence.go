@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/locks"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -163,11 +164,7 @@ func (f *userFences) check(u cfs.User, since uint64, ops []cfs.Op) error {
 
 // isUsersChange reports whether an operation changes files, and not just the state of the session.
 func isUsersChange(op cfs.Op) bool {
-	switch op.Kind {
-	case cfs.OpCreate, cfs.OpLink, cfs.OpUnlink, cfs.OpRmdir, cfs.OpRename, cfs.OpSetAttr, cfs.OpSetXattr, cfs.OpRemoveXattr, cfs.OpWrite:
-		return true
-	}
-	return false
+	return ops.OnFencedUser(&op) == ops.Refuse
 }
 
 // awaitWritable waits until the cluster accepts new changes to the content of a file.

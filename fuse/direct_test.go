@@ -14,7 +14,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// requireOverlap makes the backend's calls of one kind fail unless n of them are in progress at once.
+// requireOverlap makes the backend's calls of one kind fail unless n of them run at once.
 func requireOverlap(m *memFS, kind string, n int32) {
 	var arrived atomic.Int32
 	all := make(chan struct{})

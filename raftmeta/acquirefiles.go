@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 )
 
 // acquiresFiles reports whether a command asks for the exclusive leases of files, and does nothing
@@ -16,15 +17,15 @@ func hasOnly(c *cfs.Command, kind cfs.OpKind) bool {
 	return len(c.Ops) > 0 && !slices.ContainsFunc(c.Ops, func(op cfs.Op) bool { return op.Kind != kind })
 }
 
-// acquireFiles marks the operations as Exclusive whose files no other session uses. It waits only
+// acquireFiles approves the operations whose files no other session uses. It waits only
 // for the recalls of read leases.
 func (ch *change) acquireFiles(ctx context.Context) error {
-	l, ops := ch.l, ch.cmd.Ops
+	l, asked := ch.l, ch.cmd.Ops
 	var reached []*cfs.Op
 	l.mu.Lock()
-	for i := range ops {
-		if l.t.ReachFile(&ch.Change, ops[i].Ino, l.now()) {
-			reached = append(reached, &ops[i])
+	for i := range asked {
+		if l.t.ReachFile(&ch.Change, asked[i].Ino, l.now()) {
+			reached = append(reached, &asked[i])
 		}
 	}
 	l.mu.Unlock()
@@ -34,8 +35,9 @@ func (ch *change) acquireFiles(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, op := range reached {
-		op.Exclusive = l.t.TakeFile(&ch.Change, op.Ino, l.now())
-		ch.takes = ch.takes || op.Exclusive
+		approved := l.t.TakeFile(&ch.Change, op.Ino, l.now())
+		ops.SetApproved(op, approved)
+		ch.takes = ch.takes || approved
 	}
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/lease"
 )
 
@@ -11,29 +12,12 @@ import (
 // nothing, so its commands earn no leases.
 func isMerge(op cfs.Op) bool { return op.Kind == cfs.OpMerge }
 
-// replacesBlindly reports whether an operation replaces the content or the name of op.Ino, although
-// the clients that have this file open have not been told of its author: it comes from the other
-// site, or from a session that replays.
-func replacesBlindly(c *cfs.Command, op *cfs.Op) bool {
-	switch op.Kind {
-	case cfs.OpMerge:
-		return op.Mask&cfs.SetSize != 0
-	case cfs.OpSetAttr:
-		return c.Absence != 0 && op.Mask&cfs.SetSize != 0
-	case cfs.OpUnlink, cfs.OpRename:
-		return c.Absence != 0 && op.Lease && op.Ino != 0
-	case cfs.OpSurrender:
-		return c.Absence != 0 && op.Exclusive
-	}
-	return c.Absence != 0 && op.Kind == cfs.OpWrite
-}
-
 // openReplaced opens the files that the command replaces blindly, as a writer would. A client that
 // has one open then commits its dirty data first, and the state machine finds the conflict.
 // Otherwise that data would later land on top of the command's.
 func (ch *change) openReplaced(ctx context.Context) error {
 	for i := range ch.cmd.Ops {
-		if op := &ch.cmd.Ops[i]; replacesBlindly(ch.cmd, op) {
+		if op := &ch.cmd.Ops[i]; ops.ReplacesBlindly(ch.cmd, op) {
 			ch.opened = append(ch.opened, op.Ino)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/planted"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
@@ -385,16 +386,17 @@ func (ch *change) takeLocked() {
 	speculative := hasOnly(ch.cmd, cfs.OpAcquire)
 	for i := range ch.cmd.Ops {
 		if op := &ch.cmd.Ops[i]; op.Kind == cfs.OpAcquire {
+			var approved bool
 			switch {
-			case op.Hold:
-				op.Exclusive = ch.l.t.Slices.Take(ch.l.t, &ch.Change, op.Ino, ch.l.now())
+			case ops.AsAcquire(op).Slice:
+				approved = ch.l.t.Slices.Take(ch.l.t, &ch.Change, op.Ino, ch.l.now())
 			case speculative && ch.l.t.HasOtherReader(ch.cmd.Session, op.Ino, ch.l.now()):
 				// The reader would have to wait for this session, and for 10 s if it stalls.
-				op.Exclusive = false
 			default:
-				op.Exclusive = ch.l.t.Take(&ch.Change, op.Ino, ch.l.now())
+				approved = ch.l.t.Take(&ch.Change, op.Ino, ch.l.now())
 			}
-			ch.takes = ch.takes || op.Exclusive
+			ops.SetApproved(op, approved)
+			ch.takes = ch.takes || approved
 		}
 	}
 }
@@ -471,7 +473,7 @@ func (ch *change) endLocked(reply *cfs.Reply, index uint64) {
 				}
 			case op.Kind == cfs.OpDeleteSnapshot:
 				l.t.ForgetSnapshot(reply.Results[i].Attr.Ino.SnapshotSlot(), l.now())
-			case op.Kind == cfs.OpAcquire && op.Exclusive, op.Kind == cfs.OpAcquireFile && reply.Results[i].Attr.Ino != 0:
+			case op.Kind == cfs.OpAcquire && ops.AsAcquire(op).Approved, op.Kind == cfs.OpAcquireFile && reply.Results[i].Attr.Ino != 0:
 				l.acquired++
 				l.learnLocked([]owned{{ino: op.Ino, owner: reply.Results[i].Attr.Owner}})
 			}
@@ -493,7 +495,7 @@ func changedInodes(out []cfs.Ino, c *cfs.Command, r *cfs.Reply) ([]cfs.Ino, bool
 		res := &r.Results[i]
 		for _, a := range [...]*cfs.Attr{&res.Attr, &res.Dir, &res.NewDir} {
 			// An orphan needs the lease too, because another client that has it open can still write.
-			if a.Ino == 0 || a.Nlink == 0 && endsOrphan(&c.Ops[i]) {
+			if a.Ino == 0 || a.Nlink == 0 && ops.EndsOrphan(&c.Ops[i]) {
 				continue
 			}
 			if a.Owner != 0 && a.Owner != c.Session {
@@ -503,17 +505,6 @@ func changedInodes(out []cfs.Ino, c *cfs.Command, r *cfs.Reply) ([]cfs.Ino, bool
 		}
 	}
 	return out, true
-}
-
-// endsOrphan reports whether the client is done with an inode that op leaves without a name.
-func endsOrphan(op *cfs.Op) bool {
-	switch op.Kind {
-	case cfs.OpUnlink, cfs.OpRename:
-		return !op.Hold && len(op.Holds) == 0
-	case cfs.OpRmdir, cfs.OpRelease:
-		return true
-	}
-	return false
 }
 
 // changeKeys appends the lease keys that a command names. If look is true, the command also recalls
@@ -533,7 +524,7 @@ func changeKeys(keys []lease.Key, c *cfs.Command) (all []lease.Key, look bool) {
 			name(op.NewDir, op.NewName)
 		}
 		if op.Kind.Recalls(cfs.RecallsAttr) && op.Kind != cfs.OpAcquireFile { // See acquireFiles.
-			keys = append(keys, lease.Key{Kind: lease.Attr, Ino: op.Ino, AttrsOnly: keepsContent(op)})
+			keys = append(keys, lease.Key{Kind: lease.Attr, Ino: op.Ino, AttrsOnly: ops.KeepsContent(op)})
 		}
 		if op.Kind.Recalls(cfs.RecallsSnapshots) {
 			name(op.Ino, cfs.SnapshotsDirName)
@@ -542,17 +533,6 @@ func changeKeys(keys []lease.Key, c *cfs.Command) (all []lease.Key, look bool) {
 		look = look || op.Kind.Recalls(cfs.RecallsTargets)
 	}
 	return keys, look
-}
-
-// keepsContent reports whether an operation leaves the bytes and the size of op.Ino as they are.
-func keepsContent(op *cfs.Op) bool {
-	switch op.Kind {
-	case cfs.OpSetAttr:
-		return op.Mask&cfs.SetSize == 0
-	case cfs.OpLink, cfs.OpSetXattr, cfs.OpRemoveXattr, cfs.OpSwap, cfs.OpRelease, cfs.OpSurrender:
-		return true
-	}
-	return false
 }
 
 // namesOwned reports that a command changes names only under exclusive leases, which the machine makes sure of.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
 
@@ -25,16 +26,17 @@ func (k *sessionKeeper) breakLocks(ctx context.Context, id cfs.SessionID, i cfs.
 	defer k.changing.Unlock()
 	breaksOwners := k.log.Map().Level >= cfs.LevelContainment
 	reasons := map[cfs.SessionID]string{}
-	var ops []cfs.Op
-	for _, op := range breaks {
-		absent := k.update(op.Sess, func(s *liveness) bool { return s.absence != 0 })
-		if absent && (breaksOwners || cfs.ReplayStep(op.Flags) == cfs.ReplayBreakLease) {
-			ops = append(ops, op)
+	var steps []cfs.Op
+	for _, b := range breaks {
+		absent := k.update(b.Session, func(s *liveness) bool { return s.absence != 0 })
+		supported := breaksOwners || b.Step == cfs.ReplayBreakLease
+		if absent && supported {
+			steps = append(steps, b.Op())
 		} else {
-			reasons[op.Sess] = "another client needs its lock"
+			reasons[b.Session] = "another client needs its lock"
 		}
 	}
-	for batch := range slices.Chunk(ops, fsm.MaxOps) {
+	for batch := range slices.Chunk(steps, fsm.MaxOps) {
 		if _, err := k.log.Propose(ctx, batch...); err != nil {
 			return err
 		}
@@ -44,7 +46,7 @@ func (k *sessionKeeper) breakLocks(ctx context.Context, id cfs.SessionID, i cfs.
 
 // lockBreaks returns an operation for each lock owner and each lease of a suspended session that
 // conflicts with a lock.
-func (k *sessionKeeper) lockBreaks(i cfs.Ino, wanted cfs.Lock) (ops []cfs.Op, err error) {
+func (k *sessionKeeper) lockBreaks(i cfs.Ino, wanted cfs.Lock) (breaks []ops.Replay, err error) {
 	var locks, leases []cfs.Lock
 	err = k.log.View(func(v fsm.Reader) error {
 		var locksErr, leasesErr error
@@ -60,10 +62,10 @@ func (k *sessionKeeper) lockBreaks(i cfs.Ino, wanted cfs.Lock) (ops []cfs.Op, er
 				continue
 			}
 			seen[ownerOf(&l)] = true
-			ops = append(ops, cfs.Op{Kind: cfs.OpReplay, Flags: uint32(step), Sess: l.Session, Ino: i, Lock: cfs.Lock{Kind: l.Kind, Owner: l.Owner}})
+			breaks = append(breaks, ops.Replay{Session: l.Session, Step: step, Ino: i, LockKind: l.Kind, LockOwner: l.Owner})
 		}
 	}
 	add(cfs.ReplayBreakOwner, locks)
 	add(cfs.ReplayBreakLease, leases)
-	return ops, err
+	return breaks, err
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/lease"
@@ -28,7 +29,7 @@ type lockLeases struct {
 // requestsLock reports whether an operation may conflict with others' locks. A reclaim is left out,
 // because it needs the old session.
 func requestsLock(op cfs.Op) bool {
-	return op.Kind == cfs.OpLock && op.Lock.Type != cfs.LockNone && !op.Exclusive && op.Flags&(cfs.LockUnderLease|cfs.LockReturn) == 0
+	return op.Kind == cfs.OpLock && op.Lock.Type != cfs.LockNone && !ops.IsLockTakeover(&op) && op.Flags&(cfs.LockUnderLease|cfs.LockReturn) == 0
 }
 
 // command proposes a command that requests a lock, after the necessary recalls.

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/admission"
@@ -98,21 +99,13 @@ func checkCommand(c *cfs.Command, from *wire.Peer) error {
 		return nil
 	}
 	for i := range c.Ops {
-		if c.Ops[i].Kind.OfLeader() {
-			return cfs.Errorf("command", cfs.BadRequest, "only the leader may propose operation %d", c.Ops[i].Kind)
-		}
-		if k := c.Ops[i].Kind; (k == cfs.OpAcquire || k == cfs.OpAcquireFile) && c.Ops[i].Exclusive {
-			return cfs.Errorf("command", cfs.BadRequest, "operation %d claims exclusive use of inode %d, which only the leader may set", i, c.Ops[i].Ino)
-		}
-		// The state machine changes the session's record in place, which no later failure would undo.
-		if len(c.Ops) > 1 && isServiceTake(c.Ops[i]) {
-			return cfs.Errorf("command", cfs.BadRequest, "operation %d takes a service, and must be the only one", i)
-		}
-		if c.Ops[i].Kind == cfs.OpUnlink && c.Ops[i].Flags != 0 {
-			return cfs.Errorf("command", cfs.BadRequest, "operation %d has flags that only the leader may set", i)
-		}
-		if len(c.Ops[i].Holds) > 0 {
-			return cfs.Errorf("command", cfs.BadRequest, "operation %d holds inodes for other sessions", i)
+		switch op := &c.Ops[i]; {
+		case op.Kind.OfLeader():
+			return cfs.Errorf("command", cfs.BadRequest, "only the leader may propose operation %d", op.Kind)
+		case ops.HasLeaderFields(op):
+			return cfs.Errorf("command", cfs.BadRequest, "operation %d (%v) has a field that only the leader may set", i, op.Kind)
+		case len(c.Ops) > 1 && ops.MustBeAlone(op):
+			return cfs.Errorf("command", cfs.BadRequest, "operation %d (%v) must be the only one", i, op.Kind)
 		}
 	}
 	return nil
@@ -167,18 +160,18 @@ func (n *Node) peerCommand(ctx context.Context, c *cfs.Command, p *wire.Peer, bo
 
 // openSession opens a session for the key of the peer's connection.
 func (n *Node) openSession(ctx context.Context, asked *cfs.Op, p *wire.Peer) (*cfs.Reply, error) {
-	op := cfs.Op{Kind: cfs.OpOpenSession, Name: asked.Name, Hold: asked.Hold && !isService(asked.Name)}
+	open := ops.OpenSession{Name: asked.Name, CanReplay: ops.AsOpenSession(asked).CanReplay && !isService(asked.Name)}
 	if auth.KeyOf(p) == "" {
-		return n.own(ctx, op)
+		return n.own(ctx, open.Op())
 	}
 	ls := n.leading.Load()
 	if ls == nil { // A new leader may not have applied the current level yet.
 		return nil, n.notLeader("command")
 	}
 	if n.Map().Level >= cfs.LevelLayouts {
-		op.Enrolled.Key, op.Enrolled.Grant = p.Key, p.Grant
+		open.Key, open.Grant = p.Key, p.Grant
 	}
-	reply, err := n.own(ctx, op)
+	reply, err := n.own(ctx, open.Op())
 	if err == nil && reply.Kind == cfs.KindOK {
 		_, err = ls.keys.Check(reply.Results[0].Session, p) // Binds a session without a stored key.
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/internal/planted"
 	"github.com/claudefs/claudefs/internal/stride"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
@@ -78,7 +79,7 @@ func (ch *change) claimRangesLocked() {
 		switch op := &ch.cmd.Ops[i]; {
 		case op.Mask == cfs.SetRelatime:
 		case ch.cmd.Absence == 0 && (op.Lease || op.Kind == cfs.OpWrite && op.Flags&cfs.WriteRanged != 0):
-		case op.Kind == cfs.OpWrite && !op.Exclusive && op.Attr.Size == 0:
+		case op.Kind == cfs.OpWrite && !ops.IsAppend(op) && op.Attr.Size == 0:
 			ranges.Claim(&ch.Wait, id, op.Ino, op.Extents, now)
 		case op.Kind == cfs.OpWrite:
 			ranges.Claim(&ch.Wait, id, op.Ino, nil, now)
@@ -88,7 +89,9 @@ func (ch *change) claimRangesLocked() {
 	}
 }
 
-func returnsRanges(op cfs.Op) bool { return op.Kind == cfs.OpSetRangeHolder && !op.Hold }
+func returnsRanges(op cfs.Op) bool {
+	return op.Kind == cfs.OpSetRangeHolder && !ops.AsRangeHolder(&op).Holds
+}
 
 // seeRanges finds the files in an answer whose size or data may be buffered under other sessions'
 // range leases. A listing omits their attributes.

@@ -2,10 +2,10 @@ package raftmeta
 
 import (
 	"context"
-	"encoding/binary"
 	"log/slog"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -80,10 +80,7 @@ func (k *replayKeeper) beat(ctx context.Context, m *wirepb.Heartbeat) (absence u
 
 // step commits a step, and reports whether it was refused as cfs.Conflict.
 func (k *replayKeeper) step(ctx context.Context, id cfs.SessionID, step cfs.ReplayStep, index uint64, claims []uint64) (conflict bool, err error) {
-	op := cfs.Op{Kind: cfs.OpReplay, Sess: id, Flags: uint32(step), Index: index}
-	for _, c := range claims {
-		op.Value = binary.LittleEndian.AppendUint64(op.Value, c)
-	}
+	op := ops.Replay{Session: id, Step: step, LogIndex: index, Claims: ops.NewClaimList(claims)}.Op()
 	reply, err := k.log.Propose(ctx, op)
 	if err != nil {
 		return false, err

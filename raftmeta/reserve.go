@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/hostfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/internal/diskmon"
 )
 
@@ -45,19 +46,4 @@ func (n *Node) checkRoom(c *cfs.Command) error {
 	return cfs.Errorf("command", cfs.NoSpace, "the metadata disks are full")
 }
 
-// addsState is false for operations that free space, and those that reads and repairs need.
-func addsState(op cfs.Op) bool {
-	switch op.Kind {
-	case cfs.OpUnlink, cfs.OpRmdir, cfs.OpRelease, cfs.OpRemoveXattr, cfs.OpSurrender, cfs.OpAcquire, cfs.OpLock, cfs.OpGrantInos:
-		return false
-	case cfs.OpService: // A gateway must be able to fail over, and its records are bounded.
-		return false
-	case cfs.OpSetRangeHolder:
-		return op.Hold
-	case cfs.OpSetAttr:
-		return op.Mask&cfs.SetSize == 0
-	case cfs.OpCreateSnapshot, cfs.OpSetBackup:
-		return true
-	}
-	return op.Kind.Proposer() == cfs.BySession
-}
+func addsState(op cfs.Op) bool { return ops.OnFullDisk(&op) == ops.Refuse }

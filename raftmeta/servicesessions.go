@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
 
@@ -49,5 +50,5 @@ func (t *sessionTable) inGraceLocked(s *liveness) bool {
 }
 
 func isServiceTake(op cfs.Op) bool {
-	return op.Kind == cfs.OpService && cfs.ServiceStep(op.Flags) == cfs.ServiceTake
+	return op.Kind == cfs.OpService && ops.AsService(&op).Step == cfs.ServiceTake
 }

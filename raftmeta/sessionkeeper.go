@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/chanlock"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 )
@@ -204,7 +205,7 @@ func (k *sessionKeeper) expire(ctx context.Context) error {
 		case !k.holdsScarceSpace(id, low):
 		case k.update(id, func(s *liveness) bool { return s.absence != 0 }):
 			k.cfg.Logger.Info("releasing the deleted files of a suspended session, because their space is needed", "session", id)
-			_, err := k.log.Propose(ctx, cfs.Op{Kind: cfs.OpReplay, Sess: id, Flags: uint32(cfs.ReplayRelease)})
+			_, err := k.log.Propose(ctx, ops.Replay{Session: id, Step: cfs.ReplayRelease}.Op())
 			errs = append(errs, err)
 		default:
 			reasons[id] = "the space of its deleted files is needed"

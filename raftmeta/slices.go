@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/internal/optrace"
 )
 
@@ -50,7 +51,7 @@ func (ch *change) updateSlicesLocked() {
 	turns, id, now := &ch.l.t.Slices, ch.cmd.Session, ch.l.now()
 	for i := range ch.cmd.Ops {
 		switch op := &ch.cmd.Ops[i]; {
-		case op.Kind == cfs.OpAcquire && op.Exclusive:
+		case op.Kind == cfs.OpAcquire && ops.AsAcquire(op).Approved:
 			turns.Start(id, op.Ino, now)
 		case op.Kind == cfs.OpSurrender:
 			turns.End(id, op.Ino, now)

@@ -12,6 +12,7 @@ import (
 	"iter"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 )
 
 // maxRows bounds the rows of a pack, which share a command.
@@ -51,18 +52,19 @@ func (p Pack) Extents() []cfs.Extent {
 // Ops returns the operations that point the rows at their copy. The Off of each stripe is its
 // offset in the bytes of the pack.
 func (p Pack) Ops(stripes []cfs.Extent, epochs []cfs.PGEpoch) []cfs.Op {
-	ops, at := make([]cfs.Op, len(p.Rows)), uint64(0)
+	relocations, at := make([]cfs.Op, len(p.Rows)), uint64(0)
 	for i, row := range p.Rows {
-		op, end := &ops[i], at+row.Extent.Len
-		*op = cfs.Op{Kind: cfs.OpRelocate, Exclusive: true, Ino: row.Ino, Flags: row.Map, Expect: []cfs.Extent{row.Extent}, Epochs: epochs, Attr: cfs.Attr{Volume: row.Volume}}
+		r := ops.Relocate{Ino: row.Ino, Map: row.Map, Rows: []cfs.Extent{row.Extent}, Epochs: epochs, RowOnly: true, Volume: row.Volume}
+		end := at + row.Extent.Len
 		for _, x := range stripes {
 			if x.Off < end && x.End() > at {
 				piece := x.Slice(max(x.Off, at), min(x.End(), end))
 				piece.Off += uint64(row.Extent.StripeOff) - at
-				op.Extents = append(op.Extents, piece)
+				r.Copy = append(r.Copy, piece)
 			}
 		}
+		relocations[i] = r.Op()
 		at = end
 	}
-	return ops
+	return relocations
 }

@@ -109,7 +109,7 @@ func (p *Package) packagePath(x ast.Expr) string {
 
 // pureMachines are the packages, with all below them, in which the same input must give the same
 // bytes, on every replica and in every replay.
-var pureMachines = []string{"raftmeta/fsm"}
+var pureMachines = []string{"raftmeta/fsm", "internal/ops"}
 
 // impureImports are the parts of the standard library by which the world gets
 // into a pure package.

@@ -1,10 +1,10 @@
 package fsm
 
 import (
-	"encoding/binary"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
@@ -64,42 +64,42 @@ func (a absenceTable) raiseWatermark() {
 }
 
 // apply executes an OpReplay, apart from the steps that take something from a suspended session.
-func (a absenceTable) apply(op *cfs.Op) cfs.Kind {
-	r, enabled := a.replay(op.Sess)
-	_, suspended := a.Get(schema.SuspensionKey(op.Sess))
-	switch cfs.ReplayStep(op.Flags) {
+func (a absenceTable) apply(asked ops.Replay) cfs.Kind {
+	r, enabled := a.replay(asked.Session)
+	_, suspended := a.Get(schema.SuspensionKey(asked.Session))
+	switch asked.Step {
 	case cfs.ReplayEnable:
 		if !enabled {
-			a.put(op.Sess, Replay{})
+			a.put(asked.Session, Replay{})
 		}
 	case cfs.ReplayDisable:
 		if r.Absence != 0 {
 			return cfs.Conflict
 		}
-		a.remove(op.Sess)
+		a.remove(asked.Session)
 	case cfs.ReplayAdmit:
 		switch {
-		case len(op.Value)%8 != 0:
+		case !asked.Claims.Valid():
 			return cfs.Invalid
 		case suspended || r.Absence == 0:
 			return cfs.Busy
-		case !r.Admitted && r.ClaimBroken > op.Index || a.touchedAny(op.Sess, r.Since, op.Value):
+		case !r.Admitted && r.ClaimBroken > asked.LogIndex, a.touchedAny(asked.Session, r.Since, asked.Claims):
 			return cfs.Conflict
-		case a.features().contained && a.touched(op.Sess, r.Since, lockBroken):
+		case a.features().contained && a.touched(asked.Session, r.Since, lockBroken):
 			return cfs.Conflict
 		}
 		r.Admitted = true
-		a.put(op.Sess, r)
+		a.put(asked.Session, r)
 	case cfs.ReplayFence, cfs.ReplayAdmitFenced:
-		return a.applyFenceStep(op, r, suspended)
+		return a.applyFenceStep(asked, r, suspended)
 	case cfs.ReplayEnd:
-		if !r.Admitted || r.Absence != op.Index {
+		if !r.Admitted || r.Absence != asked.LogIndex {
 			return cfs.Conflict
 		}
 		a.uncount()
-		a.put(op.Sess, Replay{ClaimBroken: r.ClaimBroken})
-		if !a.clearTouched(op.Sess) {
-			a.Put(schema.EndedKey(op.Sess), []byte{schema.RecordVersion})
+		a.put(asked.Session, Replay{ClaimBroken: r.ClaimBroken})
+		if !a.clearTouched(asked.Session) {
+			a.Put(schema.EndedKey(asked.Session), []byte{schema.RecordVersion})
 		}
 	default:
 		return cfs.Invalid
@@ -138,9 +138,9 @@ func (a absenceTable) markTouched(id cfs.SessionID, since, claimID uint64) {
 	a.Put(schema.TouchedKey(id, since, claimID), []byte{schema.RecordVersion})
 }
 
-func (a absenceTable) touchedAny(id cfs.SessionID, since uint64, claimIDs []byte) bool {
-	for ; len(claimIDs) > 0; claimIDs = claimIDs[8:] {
-		if a.touched(id, since, binary.LittleEndian.Uint64(claimIDs)) {
+func (a absenceTable) touchedAny(id cfs.SessionID, since uint64, claims ops.ClaimList) bool {
+	for claim := range claims.All() {
+		if a.touched(id, since, claim) {
 			return true
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
@@ -42,33 +43,34 @@ func (qr *querier) listBackups() (all []cfs.Backup) {
 }
 
 func (t *tx) setBackup(op *cfs.Op, _ *cfs.Result) cfs.Kind {
+	asked := ops.AsSetBackup(op)
 	if !t.features().volumes {
 		return cfs.Unsupported
 	}
 	defer t.forgetFeatures()
-	if op.Index == 0 {
-		return t.startBackup(op)
+	if asked.ID == 0 {
+		return t.startBackup(asked)
 	}
-	b, ok := txn.Load(&t.View, schema.BackupKey(op.Index), schema.DecodeBackup)
+	b, ok := txn.Load(&t.View, schema.BackupKey(asked.ID), schema.DecodeBackup)
 	switch {
 	case !ok:
 		return cfs.NotFound
-	case op.Flags != uint32(cfs.BackupSealed) && op.Flags != uint32(cfs.BackupComplete):
+	case asked.State != cfs.BackupSealed && asked.State != cfs.BackupComplete:
 		return cfs.Invalid
 	}
-	b.State, b.Until = max(b.State, cfs.BackupState(op.Flags)), min(b.Until, t.Index)
+	b.State, b.Until = max(b.State, asked.State), min(b.Until, t.Index)
 	t.set(schema.BackupKey(b.ID), schema.EncodeBackup(b))
 	return cfs.KindOK
 }
 
-func (t *tx) startBackup(op *cfs.Op) cfs.Kind {
-	if _, twice := t.Get(schema.BackupKey(t.Index)); twice || len(op.Name) > cfs.MaxName {
+func (t *tx) startBackup(asked ops.SetBackup) cfs.Kind {
+	if _, twice := t.Get(schema.BackupKey(t.Index)); twice || len(asked.Name) > cfs.MaxName {
 		return cfs.Invalid
 	}
 	if t.AddCounter(schema.Backups, 1) > cfs.MaxBackups {
 		return cfs.NoSpace
 	}
-	b := cfs.Backup{ID: t.Index, Name: op.Name, State: cfs.BackupStarted, Scheduled: op.Exclusive, CreatedNS: t.Now}
+	b := cfs.Backup{ID: t.Index, Name: asked.Name, State: cfs.BackupStarted, Scheduled: asked.Scheduled, CreatedNS: t.Now}
 	t.set(schema.BackupKey(b.ID), schema.EncodeBackup(&schema.Backup{Backup: b, Until: schema.Forever}))
 	return cfs.KindOK
 }

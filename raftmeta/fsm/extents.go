@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
@@ -110,7 +111,7 @@ func (t *tx) write(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if k := t.stripes.admit(op); k != cfs.KindOK {
 		return k
 	}
-	if op.Exclusive && op.Extents[0].Off != n.Size {
+	if ops.IsAppend(op) && op.Extents[0].Off != n.Size {
 		return cfs.Conflict
 	}
 	if op.Attr.Size > cfs.MaxFileSize {

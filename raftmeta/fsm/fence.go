@@ -1,11 +1,10 @@
 package fsm
 
 import (
-	"encoding/binary"
 	"math"
-	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
@@ -117,29 +116,29 @@ func (lt *lockTable) breakOwner(id cfs.SessionID, i cfs.Ino, kind cfs.LockKind, 
 }
 
 // applyFenceStep executes cfs.ReplayFence or cfs.ReplayAdmitFenced.
-func (a absenceTable) applyFenceStep(op *cfs.Op, r Replay, suspended bool) cfs.Kind {
+func (a absenceTable) applyFenceStep(asked ops.Replay, r Replay, suspended bool) cfs.Kind {
 	switch {
-	case !a.features().contained || len(op.Value)%8 != 0:
+	case !a.features().contained || !asked.Claims.Valid():
 		return cfs.Invalid
 	case suspended || r.Absence == 0:
 		return cfs.Busy
-	case cfs.ReplayStep(op.Flags) == cfs.ReplayFence:
-		for b := range slices.Chunk(op.Value, 8) {
-			if id := binary.LittleEndian.Uint64(b); a.touched(op.Sess, r.Since, id) {
-				a.markTouched(op.Sess, r.Since, fenceID(id))
+	case asked.Step == cfs.ReplayFence:
+		for id := range asked.Claims.All() {
+			if a.touched(asked.Session, r.Since, id) {
+				a.markTouched(asked.Session, r.Since, fenceID(id))
 			}
 		}
 		return cfs.KindOK
-	case op.Index <= r.Absence: // The client's list is from before the last suspension.
+	case asked.LogIndex <= r.Absence: // The client's list is from before the last suspension.
 		return cfs.Busy
 	// Committed claims no longer count. The client is in contact, and an "rm -r" of its files would
 	// otherwise keep it out for as long as that runs.
-	case a.touchedAny(op.Sess, r.Since, op.Value):
+	case a.touchedAny(asked.Session, r.Since, asked.Claims):
 		return cfs.Conflict
 	}
-	a.Delete(schema.TouchedKey(op.Sess, r.Since, lockBroken))
+	a.Delete(schema.TouchedKey(asked.Session, r.Since, lockBroken))
 	r.Admitted = true
-	a.put(op.Sess, r)
+	a.put(asked.Session, r)
 	return cfs.KindOK
 }
 

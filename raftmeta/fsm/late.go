@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/perm"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
@@ -20,7 +21,7 @@ func (c lateCheck) check(op *cfs.Op) cfs.Kind {
 	_, fenced := Fenced(op)
 	switch {
 	case op.Kind == cfs.OpSurrender:
-		if n, ok := c.inode(op.Ino); op.Exclusive && (!ok || c.changed(n, schema.Data)) {
+		if n, ok := c.inode(op.Ino); ops.AsSurrender(op).FailIfSuperseded && (!ok || c.changed(n, schema.Data)) {
 			return cfs.Superseded
 		}
 		return cfs.KindOK
@@ -64,7 +65,7 @@ func (c lateCheck) write(op *cfs.Op) cfs.Kind {
 	case !ok || c.changed(n, schema.Shape) || c.changed(n, schema.Perms) && c.grantsPrivileges(n):
 		return cfs.Superseded
 	// An append replaces nothing. Writers under range leases expect others in the same file.
-	case c.changed(n, schema.Data) && !op.Exclusive && (op.Flags&cfs.WriteRanged == 0 || !c.unwritten(n, op.Extents)):
+	case c.changed(n, schema.Data) && !ops.IsAppend(op) && (op.Flags&cfs.WriteRanged == 0 || !c.unwritten(n, op.Extents)):
 		return cfs.Superseded
 	case c.changed(n, schema.Data, schema.Times):
 		op.Attr.MtimeNS = max(op.Attr.MtimeNS, min(n.MtimeNS, math.MaxInt64-1)+1)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
@@ -61,7 +62,7 @@ func (lt *lockTable) apply(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	res.Attr = n.Attr
 	live, leases := lt.liveLocks(op.Ino, l.Kind), lt.leasesAgainst(op.Ino, &l)
 	var earlier map[cfs.SessionID]bool
-	if op.Exclusive && lt.Level() >= cfs.LevelGateways {
+	if ops.IsLockTakeover(op) && lt.Level() >= cfs.LevelGateways {
 		if earlier = lt.earlierHolders(append(lt.leasesFor(op.Ino, &l), live...), &l); earlier == nil {
 			return cfs.NoLease
 		}

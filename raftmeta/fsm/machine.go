@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/invariants"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/config"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
@@ -309,7 +310,7 @@ func (t *tx) op(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if op.Kind.OfLeader() != (t.sess == 0) {
 		return cfs.Permission
 	}
-	if t.features().readOnly && isNewChange(op) {
+	if t.features().readOnly && ops.OnReadOnlySite(op) == ops.Refuse {
 		return cfs.ReadOnly
 	}
 	if k := t.checkWritable(op); k != cfs.KindOK {
@@ -328,12 +329,13 @@ func (t *tx) openSession(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	id := cfs.SessionID(t.Counter(schema.NextSession))
 	t.SetCounter(schema.NextSession, uint64(id)+1)
 	t.AddCounter(schema.Sessions, 1)
-	s := &schema.Session{Floor: 1, LowWater: 1, OpenedNS: t.Now, Name: op.Name[:min(len(op.Name), cfs.MaxName)]}
-	if t.Level() >= cfs.LevelLayouts && cfs.ValidKey(op.Enrolled.Key) {
-		s.Key, s.Grant = op.Enrolled.Key, op.Enrolled.Grant
+	open := ops.AsOpenSession(op)
+	s := &schema.Session{Floor: 1, LowWater: 1, OpenedNS: t.Now, Name: open.Name[:min(len(open.Name), cfs.MaxName)]}
+	if t.Level() >= cfs.LevelLayouts && cfs.ValidKey(open.Key) {
+		s.Key, s.Grant = open.Key, open.Grant
 	}
 	t.set(schema.SessionKey(id), schema.EncodeSession(s))
-	if op.Hold && t.features().replay {
+	if open.CanReplay && t.features().replay {
 		t.absences.put(id, Replay{})
 	}
 	res.Session = id

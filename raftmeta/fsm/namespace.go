@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/perm"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
@@ -234,7 +235,7 @@ func (t *tx) link(op *cfs.Op, res *cfs.Result) cfs.Kind {
 }
 
 func (t *tx) unlink(op *cfs.Op, res *cfs.Result) cfs.Kind {
-	if op.Flags == cfs.UnlinkIfUnused && t.features().contained && !t.isUnused(op) {
+	if ops.IsPurge(op) && t.features().contained && !t.isUnused(op) {
 		return cfs.KindOK
 	}
 	dir, k := t.dir(op.Dir)
@@ -323,7 +324,7 @@ func (t *tx) rmdir(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return cfs.NotDir
 	case n.HasSnapshots || !t.isEmpty(n.Ino):
 		return cfs.NotEmpty
-	case op.Exclusive && t.Level() >= cfs.LevelObjects && (n.Ino != op.Ino || t.AnyKey(schema.XattrKey(n.Ino, "user."))):
+	case ops.IsPruneDir(op) && t.Level() >= cfs.LevelObjects && (n.Ino != op.Ino || t.AnyKey(schema.XattrKey(n.Ino, "user."))):
 		return cfs.Conflict
 	}
 	t.deleteEntry(dir, op.Name, n.Claimant)

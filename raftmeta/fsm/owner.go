@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
@@ -54,20 +55,10 @@ func (vw *view) owner(a *cfs.Attr) cfs.SessionID {
 	return a.Owner
 }
 
-// Fenced is the one inode whose exclusive lease an operation claims to have; false where it
-// claims none.
+// Fenced returns the one inode whose exclusive lease an operation claims to have. It returns false
+// if the operation claims none.
 func Fenced(op *cfs.Op) (cfs.Ino, bool) {
-	if op.Kind == cfs.OpCreate {
-		return op.Dir, op.Ino != 0
-	}
-	if !op.Lease {
-		return 0, false
-	}
-	switch op.Kind {
-	case cfs.OpLink, cfs.OpUnlink, cfs.OpRmdir, cfs.OpRename:
-		return op.Dir, true
-	}
-	return op.Ino, true
+	return ops.LeasedInode(op)
 }
 
 // fenced refuses an operation that is to be made under an exclusive lease which the session
@@ -97,12 +88,13 @@ func (t *tx) acquire(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if !ok {
 		return cfs.KindOK
 	}
-	if op.Exclusive && n.IsDir() && n.Nlink > 0 && t.owner(&n.Attr) == 0 && t.absences.vacate(n) {
+	approved := ops.AsAcquire(op).Approved
+	if approved && n.IsDir() && n.Nlink > 0 && t.owner(&n.Attr) == 0 && t.absences.vacate(n) {
 		n.Owner = t.sess
 		t.putInode(n)
 	}
 	res.Attr, res.Session = n.Attr, t.absences.rival(n)
-	if !op.Exclusive && t.features().replay {
+	if !approved && t.features().replay {
 		res.Attr.Owner = 0 // Others may have ignored the session's lease during an absence.
 	}
 	return cfs.KindOK
@@ -115,7 +107,7 @@ const maxLeasedLinks = 32
 // unlink of the file, and its queue must never wait for another session's lease.
 func (t *tx) acquireFile(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	n, ok := t.inode(op.Ino)
-	if !ok || !op.Exclusive || !n.IsRegular() || n.Nlink == 0 || n.Nlink > maxLeasedLinks || t.since != 0 || t.features().readOnly {
+	if !ok || !ops.AsAcquire(op).Approved || !n.IsRegular() || n.Nlink == 0 || n.Nlink > maxLeasedLinks || t.since != 0 || t.features().readOnly {
 		return cfs.KindOK
 	}
 	if _, open := t.Get(schema.SessionKey(n.Owner)); open && n.Owner != t.sess {

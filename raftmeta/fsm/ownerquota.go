@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
@@ -127,18 +128,18 @@ func (ot ownerTable) addFile(i cfs.Ino, v cfs.VolumeID, uid, gid uint32, bytes, 
 	}
 }
 
-func (ot ownerTable) setQuota(op *cfs.Op) cfs.Kind {
-	root, ok := ot.inode(op.Ino)
+func (ot ownerTable) setQuota(asked ops.SetOwnerQuota) cfs.Kind {
+	root, ok := ot.inode(asked.Root)
 	switch {
 	case !ot.features().tenants:
 		return cfs.Unsupported
 	case !ok || !root.IsVolumeRoot:
 		return cfs.NotFound
-	case op.Flags != uint32(cfs.OwnerUser) && op.Flags != uint32(cfs.OwnerGroup) || op.Index > uint64(cfs.DefaultOwner):
+	case asked.OwnerKind != cfs.OwnerUser && asked.OwnerKind != cfs.OwnerGroup, asked.OwnerID > uint64(cfs.DefaultOwner):
 		return cfs.Invalid
 	}
-	o := ot.ownerRow(root.Volume, cfs.OwnerQuota{Kind: cfs.OwnerKind(op.Flags), ID: uint32(op.Index)})
-	o.Quota = op.Quota
+	o := ot.ownerRow(root.Volume, cfs.OwnerQuota{Kind: asked.OwnerKind, ID: uint32(asked.OwnerID)})
+	o.Quota = asked.Quota
 	ot.store(root.Volume, o)
 	if ot.ChangeMap(); ot.countedBelow(root.Volume) != 0 {
 		return cfs.KindOK

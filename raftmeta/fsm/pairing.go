@@ -145,22 +145,3 @@ func (vw *view) inbox() (in repl.Inbox) {
 	vw.Message(schema.PairingKey(schema.PairingInbox), &in)
 	return in
 }
-
-// isNewChange reports whether a read-only site refuses an operation. It still accepts write-backs,
-// because the application has seen them succeed.
-func isNewChange(op *cfs.Op) bool {
-	if _, writeBack := Fenced(op); writeBack {
-		return false
-	}
-	switch op.Kind {
-	case cfs.OpCreate, cfs.OpLink, cfs.OpUnlink, cfs.OpRmdir, cfs.OpRename, cfs.OpSetXattr, cfs.OpRemoveXattr, cfs.OpRemoveVolume:
-		return true
-	case cfs.OpSetAttr:
-		return op.Mask != cfs.SetRelatime
-	case cfs.OpWrite:
-		return op.Attr.MtimeNS == 0
-	case cfs.OpSetVolume:
-		return op.Exclusive
-	}
-	return false
-}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
@@ -209,7 +210,7 @@ func (pw policyWriter) update(op *cfs.Op) cfs.Kind {
 func (pw policyWriter) setLimits(p *repl.Policy) {
 	n, _ := pw.inode(p.Dir)
 	if p.Kind != 0 {
-		pw.owners.setQuota(&cfs.Op{Ino: p.Dir, Flags: uint32(p.Kind), Index: uint64(p.ID), Quota: p.Quota})
+		pw.owners.setQuota(ops.SetOwnerQuota{Root: p.Dir, OwnerKind: p.Kind, OwnerID: uint64(p.ID), Quota: p.Quota})
 		return
 	}
 	pw.setInherits(n.Volume, p.Inherits)

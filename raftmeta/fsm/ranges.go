@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/perm"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
@@ -11,7 +12,7 @@ import (
 
 func (t *tx) setRangeHolder(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	switch key := schema.RangeHolderKey(t.sess, op.Ino); {
-	case !op.Hold:
+	case !ops.AsRangeHolder(op).Holds:
 		t.del(key)
 	case len(t.rangedFiles(t.sess)) >= cfs.MaxRangedFiles:
 		return cfs.NoSpace

@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/layout"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
@@ -262,7 +263,8 @@ func (t *tx) relocate(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	if len(op.Expect) != 1 || len(op.Extents) > maxPieces {
 		return cfs.Invalid
 	}
-	want, partial := &op.Expect[0], op.Exclusive && t.features().tenants
+	asked := ops.AsRelocate(op)
+	want, partial := &asked.Rows[0], asked.RowOnly && t.features().tenants
 	at, end := uint64(0), uint64(want.StripeLen)
 	if partial {
 		at, end = uint64(want.StripeOff), uint64(want.StripeOff)+want.Len
@@ -295,8 +297,8 @@ func (t *tx) relocate(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 			t.stripes.claim(r.pieces, volumeOf(old))
 		}
 	}
-	t.relocateRow(op.Ino, op.Flags, want.End(), r)
-	key := schema.ExtentKey(op.Ino, op.Flags, want.End())
+	t.relocateRow(op.Ino, asked.Map, want.End(), r)
+	key := schema.ExtentKey(op.Ino, asked.Map, want.End())
 	t.images.relocate(key, key, r)
 	for i := range taken.Extents {
 		t.stripes.unref(&taken.Extents[i])
@@ -309,16 +311,17 @@ func (t *tx) relocatePart(op *cfs.Op) cfs.Kind {
 	if k := t.stripes.admit(op); k != cfs.KindOK {
 		return k
 	}
-	want := &op.Expect[0]
-	r, key := &relocation{schema.RefOf(want), want.StripeLen, op.Extents}, schema.ExtentKey(op.Ino, op.Flags, want.End())
-	t.stripes.claim(op.Extents, op.Attr.Volume)
+	asked := ops.AsRelocate(op)
+	want := &asked.Rows[0]
+	r, key := &relocation{schema.RefOf(want), want.StripeLen, op.Extents}, schema.ExtentKey(op.Ino, asked.Map, want.End())
+	t.stripes.claim(op.Extents, asked.Volume)
 	if old := *want; t.features().policies {
 		old.Off = uint64(old.StripeOff)
 		t.stripes.inheritOrigins(op.Extents, []cfs.Extent{old})
 	}
-	if live := t.relocateRow(op.Ino, op.Flags, want.End(), r); !t.images.relocate(key, key, r) && !live {
+	if live := t.relocateRow(op.Ino, asked.Map, want.End(), r); !t.images.relocate(key, key, r) && !live {
 		// An earlier relocation has split an image, whose key has the end of its last piece.
-		t.images.relocate(key, schema.ExtentKey(op.Ino, op.Flags, want.End()+uint64(cfs.Geo4p2.MaxData())), r)
+		t.images.relocate(key, schema.ExtentKey(op.Ino, asked.Map, want.End()+uint64(cfs.Geo4p2.MaxData())), r)
 	}
 	for i := range op.Extents {
 		t.stripes.unref(&op.Extents[i])

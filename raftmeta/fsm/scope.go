@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
@@ -153,25 +154,14 @@ func (s *Scope) ConfineOp(op *cfs.Op, sess cfs.SessionID) cfs.Kind {
 		case n == nil && !i.IsSnapshot(): // An earlier operation may still create it.
 		case mode == cfs.GrantNone && (n == nil || i != &op.Ino || !s.gives(op, n, sess)):
 			*i = NoIno
-		case mode != cfs.GrantReadOnly || i.IsSnapshot() || leavesUnchanged(op):
-		case op.Kind == cfs.OpAcquire || op.Kind == cfs.OpAcquireFile || op.Kind == cfs.OpSetAttr && op.Mask == cfs.SetRelatime:
+		case mode != cfs.GrantReadOnly || i.IsSnapshot() || ops.OnReadOnlyGrant(op) == ops.Allow:
+		case ops.OnReadOnlyGrant(op) == ops.Ignore:
 			*i = NoIno // These operations never fail.
 		default:
 			return cfs.ReadOnly
 		}
 	}
 	return cfs.KindOK
-}
-
-// leavesUnchanged reports whether an operation is allowed in a read-only volume.
-func leavesUnchanged(op *cfs.Op) bool {
-	switch op.Kind {
-	case cfs.OpLock:
-		return op.Lock.Type != cfs.LockWrite || op.Flags&cfs.LockUnderLease != 0
-	case cfs.OpSetRangeHolder:
-		return !op.Hold
-	}
-	return op.Kind == cfs.OpRelease || op.Kind == cfs.OpSurrender || op.Kind == cfs.OpGrantInos
 }
 
 // gives reports whether an operation gives back something that the session has held since before
@@ -183,7 +173,7 @@ func (s *Scope) gives(op *cfs.Op, n *schema.Inode, sess cfs.SessionID) bool {
 	case cfs.OpRelease:
 		return s.vw.AnyKey(schema.HoldKey(n.Ino, sess))
 	case cfs.OpSetRangeHolder:
-		return !op.Hold && s.vw.AnyKey(schema.RangeHolderKey(sess, n.Ino))
+		return !ops.AsRangeHolder(op).Holds && s.vw.AnyKey(schema.RangeHolderKey(sess, n.Ino))
 	case cfs.OpLock:
 		return (op.Lock.Type == cfs.LockNone || op.Flags&cfs.LockUnderLease != 0) &&
 			s.vw.AnyKey(binary.BigEndian.AppendUint64(schema.Key(schema.PrefixLockedBy, uint64(sess)), uint64(n.Ino)))

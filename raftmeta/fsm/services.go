@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
@@ -15,42 +16,43 @@ type serviceTable struct {
 
 // apply executes an OpService.
 func (st serviceTable) apply(op *cfs.Op, res *cfs.Result) cfs.Kind {
-	if cfs.CheckServiceName(op.Name) != nil || !st.features().contained {
+	asked := ops.AsService(op)
+	if cfs.CheckServiceName(asked.Name) != nil || !st.features().contained {
 		return cfs.Invalid
 	}
-	service, exists := txn.Load(&st.View, schema.ServiceKey(op.Name), schema.DecodeService)
-	switch step := cfs.ServiceStep(op.Flags); {
+	service, exists := txn.Load(&st.View, schema.ServiceKey(asked.Name), schema.DecodeService)
+	switch step := asked.Step; {
 	case step == cfs.ServiceTake:
 		if !exists && st.Count(schema.ServiceKey(""), schema.After(schema.ServiceKey(""))) >= cfs.MaxServices {
 			return cfs.NoSpace
 		}
-		return st.take(op, service, res)
-	case step != cfs.ServiceAdd && step != cfs.ServiceRemove || checkName(op.NewName) != cfs.KindOK:
+		return st.take(asked, service, res)
+	case step != cfs.ServiceAdd && step != cfs.ServiceRemove, checkName(asked.Record) != cfs.KindOK:
 		return cfs.Invalid
 	case service.Holder != st.sess:
 		return cfs.NoLease
 	default:
-		return st.setRecord(op.Name, service, op.NewName, step == cfs.ServiceAdd)
+		return st.setRecord(asked.Name, service, asked.Record, step == cfs.ServiceAdd)
 	}
 }
 
-func (st serviceTable) take(op *cfs.Op, service schema.Service, res *cfs.Result) cfs.Kind {
+func (st serviceTable) take(asked ops.Service, service schema.Service, res *cfs.Result) cfs.Kind {
 	switch {
-	case st.session.Service != "" && st.session.Service != op.Name:
+	case st.session.Service != "" && st.session.Service != asked.Name:
 		return cfs.Invalid
 	case service.Holder == st.sess:
 		return cfs.KindOK
-	case op.Sess != 0 && op.Sess != service.Holder:
+	case asked.LastHolder != 0 && asked.LastHolder != service.Holder:
 		return cfs.Conflict
 	}
 	// After a restore from a backup, the holder's ID may belong to an unrelated session.
 	key := schema.SessionKey(service.Holder)
-	if old, open := txn.Load(&st.View, key, schema.DecodeSession); open && old.Service == op.Name {
+	if old, open := txn.Load(&st.View, key, schema.DecodeSession); open && old.Service == asked.Name {
 		old.Retired, res.Session = true, service.Holder
 		st.Put(key, schema.EncodeSession(old))
 	}
-	service.Holder, st.session.Service = st.sess, op.Name
-	st.Put(schema.ServiceKey(op.Name), schema.EncodeService(service))
+	service.Holder, st.session.Service = st.sess, asked.Name
+	st.Put(schema.ServiceKey(asked.Name), schema.EncodeService(service))
 	st.Put(schema.SessionKey(st.sess), schema.EncodeSession(st.session))
 	return cfs.KindOK
 }

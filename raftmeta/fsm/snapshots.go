@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
@@ -125,8 +126,10 @@ func (t *tx) deleteSnapshot(op *cfs.Op, res *cfs.Result) cfs.Kind {
 }
 
 func (t *tx) markOverdue(op *cfs.Op, _ *cfs.Result) cfs.Kind {
-	if s, ok := t.snapshotAt(schema.SnapshotNameKey(op.Ino, op.Name)); ok { // It may be gone.
-		if s.OverdueNS = 0; op.Hold {
+	mark := ops.AsMarkOverdue(op)
+	if s, ok := t.snapshotAt(schema.SnapshotNameKey(mark.Dir, mark.Snapshot)); ok { // It may be gone.
+		s.OverdueNS = 0
+		if mark.Overdue {
 			s.OverdueNS = t.Now
 		}
 		t.set(schema.SnapshotKey(s.ID), schema.EncodeSnapshot(s))
@@ -216,28 +219,29 @@ func (qr *querier) listSnapshots(q *cfs.Query, a *cfs.Answer) {
 }
 
 func (t *tx) setSchedule(op *cfs.Op, _ *cfs.Result) cfs.Kind {
-	key := schema.ScheduleKey(op.Ino, op.Name)
+	asked := ops.AsSetSchedule(op)
+	key := schema.ScheduleKey(asked.Dir, asked.Name)
 	_, exists := t.Get(key)
-	if op.Flags == 0 {
+	if asked.Keep == 0 {
 		if !exists {
 			return cfs.NotFound
 		}
 		t.del(key)
 		return cfs.KindOK
 	}
-	switch _, k := t.liveDir(op.Ino); {
+	switch _, k := t.liveDir(asked.Dir); {
 	case k != cfs.KindOK:
 		return k
-	case !cfs.ValidName(op.Name) || len(op.Name) > cfs.MaxScheduleName:
+	case !cfs.ValidName(asked.Name) || len(asked.Name) > cfs.MaxScheduleName:
 		return cfs.Invalid
-	case time.Duration(op.Index) < cfs.MinSnapshotInterval || op.Flags > cfs.MaxSnapshots:
+	case asked.Every < cfs.MinSnapshotInterval || asked.Keep > cfs.MaxSnapshots:
 		return cfs.Invalid
 	case !exists && t.Count(schema.ScheduleKey(0, ""), []byte{schema.PrefixSnapshot, schema.SnapshotSchedule + 1}) >= cfs.MaxSchedules:
 		return cfs.NoSpace
 	}
-	s := cfs.Schedule{Every: time.Duration(op.Index), Keep: op.Flags, Path: t.path(op.Ino)}
+	s := cfs.Schedule{Every: asked.Every, Keep: asked.Keep, Path: t.path(asked.Dir)}
 	if t.features().contained {
-		s.MountedLimit = time.Duration(min(op.Attr.Size, uint64(cfs.MaxSnapshotInterval)))
+		s.MountedLimit = time.Duration(min(uint64(asked.MountedLimit), uint64(cfs.MaxSnapshotInterval)))
 	}
 	t.set(key, t.Encode().Schedule(&s, t.features().sharing))
 	return cfs.KindOK

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
@@ -36,22 +37,23 @@ func (t *tx) suspendSession(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 }
 
 func (t *tx) replayStep(op *cfs.Op, _ *cfs.Result) cfs.Kind {
-	if _, open := t.Get(schema.SessionKey(op.Sess)); !open {
+	asked := ops.AsReplay(op)
+	if _, open := t.Get(schema.SessionKey(asked.Session)); !open {
 		return cfs.NoSession
 	}
-	step := cfs.ReplayStep(op.Flags)
-	breaks := step == cfs.ReplayBreakLease && t.features().delegates || step == cfs.ReplayBreakOwner && t.features().contained
-	if step != cfs.ReplayRelease && !breaks {
-		return t.absences.apply(op)
+	breaksLease := asked.Step == cfs.ReplayBreakLease && t.features().delegates
+	breaksOwner := asked.Step == cfs.ReplayBreakOwner && t.features().contained
+	if asked.Step != cfs.ReplayRelease && !breaksLease && !breaksOwner {
+		return t.absences.apply(asked)
 	}
-	switch _, suspended := t.Get(schema.SuspensionKey(op.Sess)); {
+	switch _, suspended := t.Get(schema.SuspensionKey(asked.Session)); {
 	case !suspended:
-	case step == cfs.ReplayRelease:
-		t.releaseHolds(op.Sess)
-	case step == cfs.ReplayBreakOwner:
-		t.locks.breakOwner(op.Sess, op.Ino, op.Lock.Kind, op.Lock.Owner)
+	case breaksOwner:
+		t.locks.breakOwner(asked.Session, asked.Ino, asked.LockKind, asked.LockOwner)
+	case breaksLease:
+		t.locks.breakLease(asked.Session, asked.Ino, asked.LockKind)
 	default:
-		t.locks.breakLease(op.Sess, op.Ino, op.Lock.Kind)
+		t.releaseHolds(asked.Session)
 	}
 	return cfs.KindOK
 }

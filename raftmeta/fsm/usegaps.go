@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/internal/use"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
@@ -14,14 +15,15 @@ const maxUseGaps = 1024
 
 // NoteGapOp returns the operation that stores a gap at the command's time.
 func NoteGapOp(reason use.Reason, dir cfs.Ino, client string) cfs.Op {
-	return cfs.Op{Kind: cfs.OpNoteUseGap, Flags: uint32(reason), Ino: dir, Name: client[:min(len(client), cfs.MaxName)]}
+	return ops.NoteUseGap{Dir: dir, Reason: reason, Client: client[:min(len(client), cfs.MaxName)]}.Op()
 }
 
 func (t *tx) noteUseGap(op *cfs.Op, _ *cfs.Result) cfs.Kind {
-	if op.Flags > 0xff || !use.Reason(op.Flags).Valid() {
+	gap := ops.AsNoteUseGap(op)
+	if !gap.Reason.Valid() {
 		return cfs.Invalid
 	}
-	t.noteGap(use.Reason(op.Flags), op.Ino, op.Name)
+	t.noteGap(gap.Reason, gap.Dir, gap.Client)
 	return cfs.KindOK
 }
 

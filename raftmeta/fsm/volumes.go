@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
@@ -101,11 +102,12 @@ func (t *tx) liveDir(i cfs.Ino) (*schema.Inode, cfs.Kind) {
 }
 
 func (t *tx) setVolume(op *cfs.Op, res *cfs.Result) cfs.Kind {
-	n, k := t.liveDir(op.Ino)
+	asked := ops.AsSetVolume(op)
+	n, k := t.liveDir(asked.Root)
 	switch {
 	case k != cfs.KindOK:
-	case op.Exclusive:
-		k = t.createVolume(n, op.Flags&cfs.VolumeInherits != 0 && t.features().policies)
+	case asked.Create:
+		k = t.createVolume(n, asked.Flags&cfs.VolumeInherits != 0 && t.features().policies)
 	case !n.IsVolumeRoot:
 		k = cfs.NotFound
 	}
@@ -113,12 +115,12 @@ func (t *tx) setVolume(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return k
 	}
 	v := t.volume(n.Volume)
-	if op.Flags&cfs.VolumeScratch != 0 && t.features().policies {
+	if asked.Flags&cfs.VolumeScratch != 0 && t.features().policies {
 		if k := t.makeScratch(n, &v); k != cfs.KindOK {
 			return k
 		}
 	}
-	t.setQuota(&v, op.Quota)
+	t.setQuota(&v, asked.Quota)
 	t.putVolume(&v)
 	t.ChangeMap()
 	policyWriter{t}.changedQuota(repl.PolicyKey{Dir: n.Ino})
@@ -127,9 +129,10 @@ func (t *tx) setVolume(op *cfs.Op, res *cfs.Result) cfs.Kind {
 }
 
 func (t *tx) setOwnerQuota(op *cfs.Op, _ *cfs.Result) cfs.Kind {
-	k := t.owners.setQuota(op)
+	asked := ops.AsSetOwnerQuota(op)
+	k := t.owners.setQuota(asked)
 	if k == cfs.KindOK {
-		policyWriter{t}.changedQuota(repl.PolicyKey{Dir: op.Ino, Kind: cfs.OwnerKind(op.Flags), ID: uint32(op.Index)})
+		policyWriter{t}.changedQuota(repl.PolicyKey{Dir: asked.Root, Kind: asked.OwnerKind, ID: uint32(asked.OwnerID)})
 	}
 	return k
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/internal/optrace"
 )
 
@@ -58,11 +59,7 @@ func (q *Queue) Admit(ctx context.Context, d Direct) (leave func(), err error) {
 }
 
 func changesName(op cfs.Op) bool {
-	switch op.Kind {
-	case cfs.OpCreate, cfs.OpLink, cfs.OpUnlink, cfs.OpRmdir, cfs.OpRename:
-		return op.Name != ""
-	}
-	return false
+	return ops.Names(&op) != ops.KeepsNames
 }
 
 func (q *Queue) passGateLocked(ctx context.Context, gate *Entry) error {

@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/client/internal/commitqueue"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/client/internal/session"
+	"github.com/claudefs/claudefs/internal/ops"
 )
 
 const (
@@ -68,7 +69,7 @@ func (t *Table) begin(s *session.Session, o *lockOwner, op *cfs.Op) (keep, decid
 		grantable := t.cfg.Grantable(o.ino)
 		// The cluster refuses an invalid lock, knows the earlier session of a reclaim, and has the locks
 		// of the other kind.
-		if op.Exclusive || l.Flock || l.Start > l.End || l.Kind != cfs.LockPosix && l.Kind != cfs.LockFlock {
+		if ops.IsLockTakeover(op) || l.Flock || l.Start > l.End || l.Kind != cfs.LockPosix && l.Kind != cfs.LockFlock {
 			grantable = cfs.LockNone
 		}
 		t.mu.Lock()

@@ -8,6 +8,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/client/internal/session"
+	"github.com/claudefs/claudefs/internal/ops"
 )
 
 // Set sets or removes a lock; see client.Client.SetLock.
@@ -91,7 +92,7 @@ func (t *Table) Reclaim(ctx context.Context, i cfs.Ino, l cfs.Lock) error {
 	t.cfg.Go(func() {
 		defer t.unref(o)
 		defer o.serial.Unlock()
-		done <- t.send(o, cfs.Op{Kind: cfs.OpLock, Ino: i, Lock: l, Exclusive: true})
+		done <- t.send(o, ops.LockTakeover(i, l))
 	})
 	select {
 	case err := <-done:
@@ -197,7 +198,8 @@ func (t *Table) send(o *lockOwner, op cfs.Op) error {
 		}
 		switch err := t.request(s, o, op); {
 		case t.isUnsettled(o): // Its locks were broken meanwhile.
-		case errors.Is(err, cfs.NoLease) && !op.Exclusive: // The next round returns that lease.
+		case errors.Is(err, cfs.NoLease) && !ops.IsLockTakeover(&op):
+			// The next round returns that lease.
 		case errors.Is(err, cfs.NoSession) && t.cfg.Session() != s: // Any effect has ended with it.
 		default:
 			if t.cfg.Session() != s {
@@ -252,7 +254,7 @@ func (t *Table) end(s *session.Session, o *lockOwner, op *cfs.Op, res []cfs.Resu
 		f.session, f.owed = s.ID, true
 	case keep && err == nil && res[0].Session == s.ID:
 		f.session, f.lease, f.used = s.ID, f.strongest(s.ID), time.Now()
-	case keep && isUnknown(err), errors.Is(err, cfs.NoLease) && !op.Exclusive:
+	case keep && isUnknown(err), errors.Is(err, cfs.NoLease) && !ops.IsLockTakeover(op):
 		f.session, f.owed = s.ID, true
 	case keep: // A request for a lease runs alone, so the next ones do not ask.
 		t.leases.contested[f.ino] = time.Now()

@@ -221,3 +221,19 @@ func TestRepliesOutOfOrder(t *testing.T) {
 		t.Errorf("generation %d is cached after generation 12", a.Gen)
 	}
 }
+
+func TestACLsEndWithAnExclusiveLease(t *testing.T) {
+	const ino = 7
+	c, acls := New(), cfs.ACLs{Known: true, Access: "x"}
+	now := func() Grant { return Grant{LeaseGen: 1, Clock: c.Clock()} }
+	inFlight := now()
+	c.PutACLs(ino, acls, inFlight)
+	if got, ok := c.ACLs(ino, now()); !ok || got != acls {
+		t.Fatalf("ACLs = %v, %v", got, ok)
+	}
+	c.NoteLeaseReturned(ino)
+	c.PutACLs(ino, acls, inFlight)
+	if _, ok := c.ACLs(ino, now()); ok {
+		t.Error("the ACLs have outlasted the lease")
+	}
+}

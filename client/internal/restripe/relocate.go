@@ -13,6 +13,7 @@ import (
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/internal/ctxtime"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/internal/twogen"
 )
 
@@ -152,11 +153,11 @@ func (p *relocator) stripe(ctx context.Context, ref cfs.StripeRef, rows []cfs.Ex
 		if err != nil {
 			break
 		}
-		ops := make([]cfs.Op, len(batch))
+		relocations := make([]cfs.Op, len(batch))
 		for i, row := range batch {
-			ops[i] = cfs.Op{Kind: cfs.OpRelocate, Ino: row.Ino, Flags: row.Map, Expect: []cfs.Extent{row.Extent}, Extents: to.pieces, Epochs: to.epochs}
+			relocations[i] = ops.Relocate{Ino: row.Ino, Map: row.Map, Rows: []cfs.Extent{row.Extent}, Copy: to.pieces, Epochs: to.epochs}.Op()
 		}
-		err = p.mover.Submit(ctx, s, ops...)
+		err = p.mover.Submit(ctx, s, relocations...)
 	}
 	p.copiesMu.Lock()
 	defer p.copiesMu.Unlock()

@@ -9,6 +9,7 @@ import (
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/internal/chanlock"
 	"github.com/claudefs/claudefs/internal/notify"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/internal/ratelimit"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -153,7 +154,7 @@ func (m *Manager) Current() *Session { return m.current.Load() }
 
 // Open opens a session and makes it the current one.
 func (m *Manager) Open(ctx context.Context) error {
-	cmd := cfs.Command{Ops: []cfs.Op{{Kind: cfs.OpOpenSession, Name: m.cfg.Dial.Hello.Name, Hold: true}}}
+	cmd := cfs.Command{Ops: []cfs.Op{ops.OpenSession{Name: m.cfg.Dial.Hello.Name, CanReplay: true}.Op()}}
 	reply, _, err := m.send(ctx, &Command{Command: cmd})
 	if err != nil {
 		return err

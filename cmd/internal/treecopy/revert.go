@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -187,19 +188,21 @@ func (v *reversion) publish(ctx context.Context, fresh cfs.Ino, version Version)
 	}
 	// The swap fails if a lost row has been overwritten, and the write if the file has grown. The
 	// write also drops the digest and the set-ID bits of the incomplete file.
-	ops := []cfs.Op{v.punchOp(), {
-		Kind: cfs.OpWrite, Ino: old.Ino, Extents: []cfs.Extent{{Off: old.Size, Len: 1}}, Exclusive: true, KeepSize: true,
+	atEnd := cfs.Op{
+		Kind: cfs.OpWrite, Ino: old.Ino, Extents: []cfs.Extent{{Off: old.Size, Len: 1}}, KeepSize: true,
 		Mask: cfs.SetKillPriv, Attr: cfs.Attr{MtimeNS: old.MtimeNS},
-	}}
+	}
+	ops.MarkAppend(&atEnd)
+	command := []cfs.Op{v.punchOp(), atEnd}
 	if v.savedName != "" {
-		ops = append(ops, cfs.Op{Kind: cfs.OpLink, Ino: old.Ino, Dir: v.dirs[0], Name: v.savedName})
+		command = append(command, cfs.Op{Kind: cfs.OpLink, Ino: old.Ino, Dir: v.dirs[0], Name: v.savedName})
 	}
 	for i, name := range v.f.Paths {
-		ops = append(ops,
+		command = append(command,
 			cfs.Op{Kind: cfs.OpUnlink, Ino: old.Ino, Dir: v.dirs[i], Name: path.Base(name)},
 			cfs.Op{Kind: cfs.OpLink, Ino: fresh, Dir: v.dirs[i], Name: path.Base(name)})
 	}
-	_, err = v.submit(ctx, ops...)
+	_, err = v.submit(ctx, command...)
 	return err
 }
 

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -142,22 +143,24 @@ func forced(force bool) string {
 func describeVolumeOp(op *cfs.Op) string {
 	switch op.Kind {
 	case cfs.OpSetVolume:
+		v := ops.AsSetVolume(op)
 		text := "volume set"
-		if op.Exclusive {
+		if v.Create {
 			text = "volume create"
 		}
-		if op.Flags&cfs.VolumeScratch != 0 {
+		if v.Flags&cfs.VolumeScratch != 0 {
 			text += ", scratch"
 		}
-		if op.Quota.Bytes > 0 {
-			text += ", quota " + units.Format(op.Quota.Bytes)
+		if v.Quota.Bytes > 0 {
+			text += ", quota " + units.Format(v.Quota.Bytes)
 		}
-		if op.Quota.Inodes > 0 {
-			text += ", quota " + units.Count(op.Quota.Inodes, "inode")
+		if v.Quota.Inodes > 0 {
+			text += ", quota " + units.Count(v.Quota.Inodes, "inode")
 		}
 		return text
 	case cfs.OpSetOwnerQuota:
-		return fmt.Sprintf("quota set for %v %d", cfs.OwnerKind(op.Flags), op.Index)
+		q := ops.AsSetOwnerQuota(op)
+		return fmt.Sprintf("quota set for %v %d", q.OwnerKind, q.OwnerID)
 	case cfs.OpRemoveVolume:
 		return "volume remove"
 	case cfs.OpCreateSnapshot:
@@ -165,7 +168,7 @@ func describeVolumeOp(op *cfs.Op) string {
 	case cfs.OpDeleteSnapshot:
 		return "snapshot delete " + op.Name
 	case cfs.OpSetSchedule:
-		if op.Index == 0 {
+		if ops.AsSetSchedule(op).Every == 0 {
 			return "snapshot schedule remove " + op.Name
 		}
 		return "snapshot schedule set " + op.Name

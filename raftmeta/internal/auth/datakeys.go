@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/chanlock"
 	"github.com/claudefs/claudefs/internal/masterkey"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -62,23 +63,25 @@ func (d *DataKeys) Serve(ctx context.Context, m *wirepb.Keys) (reply *wirepb.Key
 }
 
 // AddDataKeyOp returns the operation that makes a random key the current data key.
-func AddDataKeyOp(wrapper *masterkey.Key) cfs.Op {
+func AddDataKeyOp(wrapper *masterkey.Key) cfs.Op { return newDataKey(wrapper).Op() }
+
+func newDataKey(wrapper *masterkey.Key) ops.AddDataKey {
 	secret := make([]byte, masterkey.KeyBytes)
 	rand.Read(secret) // It never fails.
-	return cfs.Op{Kind: cfs.OpAddDataKey, Value: wrapper.Wrap(dataKeyPurpose, secret)}
+	return ops.AddDataKey{Secret: wrapper.Wrap(dataKeyPurpose, secret)}
 }
 
 // beginRotationOp is AddDataKeyOp with the reserve that the rewrite of the existing data leaves.
 func (d *DataKeys) beginRotationOp(wrapper *masterkey.Key) (cfs.Op, error) {
-	op, m := AddDataKeyOp(wrapper), d.log.Map()
+	key, m := newDataKey(wrapper), d.log.Map()
 	if m.Level < cfs.LevelContainment {
-		return op, nil
+		return key.Op(), nil
 	}
 	space, err := control.Read(d.log, func(r fsm.Reader) (*fsm.Space, error) { return fsm.MeasureSpace(r, m) })
 	if err == nil {
-		op.Attr.Size = space.Reserve()
+		key.ReserveBytes = space.Reserve()
 	}
-	return op, err
+	return key.Op(), err
 }
 
 func (d *DataKeys) unwrap(k cfs.DataKey) ([]byte, error) {
@@ -141,16 +144,16 @@ func (d *DataKeys) AdoptMasterKey(ctx context.Context) error {
 		}
 		return control.Commit(ctx, d.log, op)
 	}
-	ops := make([]cfs.Op, len(keys))
+	rewraps := make([]cfs.Op, len(keys))
 	for i, k := range keys {
 		secret, err := d.unwrap(k)
 		if err != nil {
 			return err
 		}
-		ops[i] = cfs.Op{Kind: cfs.OpAddDataKey, Index: uint64(k.ID), Value: key.Wrap(dataKeyPurpose, secret)}
+		rewraps[i] = ops.AddDataKey{Replaces: uint64(k.ID), Secret: key.Wrap(dataKeyPurpose, secret)}.Op()
 	}
 	d.cfg.Logger.Info("wrapping the data keys with the new master key", "master_key", key.Fingerprint().String())
-	return control.Commit(ctx, d.log, ops...)
+	return control.Commit(ctx, d.log, rewraps...)
 }
 
 // rotate adds a data key. It does nothing if the key to replace is no longer the current one,

@@ -2,6 +2,7 @@ package auth
 
 import (
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -29,28 +30,6 @@ func mayQuery(role cfs.Role, kind cfs.QueryKind) bool {
 	return false
 }
 
-// mayPropose reports whether a role may send an operation in a command.
-func mayPropose(role cfs.Role, kind cfs.OpKind) bool {
-	trusted := role == cfs.RoleStorage || role == cfs.RoleAdmin
-	switch kind.Proposer() {
-	case cfs.BySession, cfs.ByAnyPeer:
-		switch kind {
-		case cfs.OpReplicate, cfs.OpMerge, cfs.OpStage:
-			return role == cfs.RoleStorage
-		case cfs.OpSwap, cfs.OpRelocate: // The restriper's, which change neither mtime nor the journal.
-			return trusted
-		case cfs.OpService:
-			return trusted || role == cfs.RoleGateway
-		}
-		return trusted || role.IsClient()
-	case cfs.ByConsumer:
-		return trusted
-	case cfs.ByDeviceOwner, cfs.ByFirstNode:
-		return role == cfs.RoleStorage
-	}
-	return false
-}
-
 // CheckRole returns a permission error unless the peer's role is allowed or the cluster has no
 // certificates.
 func CheckRole(m *cfs.Map, p *wire.Peer, what string, allowed func(cfs.Role) bool) error {
@@ -64,7 +43,7 @@ func CheckRole(m *cfs.Map, p *wire.Peer, what string, allowed func(cfs.Role) boo
 func CheckOps(m *cfs.Map, p *wire.Peer, c *cfs.Command) error {
 	for i := range c.Ops {
 		kind := c.Ops[i].Kind
-		if err := CheckRole(m, p, kind.String(), func(r cfs.Role) bool { return mayPropose(r, kind) }); err != nil {
+		if err := CheckRole(m, p, kind.String(), func(r cfs.Role) bool { return ops.MayPropose(r, kind) }); err != nil {
 			return err
 		}
 	}

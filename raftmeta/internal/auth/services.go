@@ -11,7 +11,7 @@ import (
 // leader, whose state has every enrolment.
 func (s *Service) CheckService(p *wire.Peer, name string) error {
 	if p == nil || p.Role != cfs.RoleGateway || s.log.Map().TLSOff {
-		return nil // mayQuery and mayPropose have refused the other roles.
+		return nil // mayQuery and ops.MayPropose have refused the other roles.
 	}
 	status, err := control.KeyStatus(s.log, p.Key)
 	if err != nil || status.Holder != nil && status.Holder.Service == name {

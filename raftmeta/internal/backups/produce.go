@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/backup"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
@@ -80,7 +81,7 @@ func (s *Service) dropAbandoned(ctx context.Context) error {
 
 // takeBackup leads a backup through all of its states.
 func (s *Service) takeBackup(ctx context.Context, st *stream) error {
-	start := cfs.Op{Kind: cfs.OpSetBackup, Name: string(st.request.Name), Exclusive: st.request.Scheduled}
+	start := ops.SetBackup{Name: string(st.request.Name), Scheduled: st.request.Scheduled}.Op()
 	if err := s.checkBackup(start, st.request.Id); err != nil {
 		return err
 	}
@@ -139,7 +140,7 @@ func (s *Service) checkBackup(start cfs.Op, after uint64) error {
 	}
 	list, err := control.Read(s.log, fsm.Backups)
 	newer := func(b cfs.Backup) bool { return b.Scheduled && b.State == cfs.BackupComplete && b.ID > after }
-	if start.Exclusive && slices.ContainsFunc(list, newer) {
+	if ops.AsSetBackup(&start).Scheduled && slices.ContainsFunc(list, newer) {
 		return cfs.Errorf("", cfs.Exists, "another server has taken the scheduled backup")
 	}
 	return err
@@ -163,7 +164,7 @@ func (s *Service) backupKey(req *wirepb.Backup) (*backup.Key, error) {
 func (s *Service) setState(ctx context.Context, id uint64, state cfs.BackupState) error {
 	done := make(chan error, 1)
 	s.proposals.Go(func() {
-		done <- control.CommitAs(ctx, s.log, "record the backup", cfs.Op{Kind: cfs.OpSetBackup, Index: id, Flags: uint32(state)})
+		done <- control.CommitAs(ctx, s.log, "record the backup", ops.SetBackup{ID: id, State: state}.Op())
 	})
 	select {
 	case err := <-done:

@@ -1,10 +1,9 @@
 package control
 
 import (
-	"slices"
-
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/layout"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -22,72 +21,12 @@ func CheckLevel(c *cfs.Command, level cfs.Level) error {
 		if op.Kind == cfs.OpSetLevel {
 			level = max(level, op.Level)
 		}
-		need := max(op.Kind.MinLevel(), op.Token.Role.MinLevel(), op.Enrolled.Role.MinLevel())
-		if op.Settings != (cfs.Settings{}) {
-			need = max(need, cfs.LevelLayouts)
-		}
-		if op.Kind == cfs.OpLock && op.Exclusive {
-			need = max(need, cfs.LevelGateways)
-		}
-		if op.Kind == cfs.OpRmdir && op.Exclusive {
-			need = max(need, cfs.LevelObjects)
-		}
-		if usesVolumes(op) {
-			need = max(need, cfs.LevelVolumes)
-		}
-		if op.Settings.ReadOnly {
-			need = max(need, cfs.LevelReplication)
-		}
-		if op.Node.Domain != "" {
-			need = max(need, cfs.LevelScale)
-		}
-		if op.Settings.BufferSharedWrites {
-			need = max(need, cfs.LevelRanges)
-		}
-		if op.Node.MaintenanceUntilNS != 0 {
-			need = max(need, cfs.LevelMaintenance)
-		}
-		if level < cfs.LevelTenants && usesTenants(op) {
-			need = max(need, cfs.LevelTenants)
-		}
-		if op.Claim {
-			need = max(need, cfs.LevelReplay)
-		}
-		if op.Attr.ContentGen != 0 || op.Kind == cfs.OpLock && op.Flags != 0 {
-			need = max(need, cfs.LevelDelegations)
-		}
-		if op.Kind == cfs.OpSetVolume && op.Flags != 0 || op.Attr.Scratch || op.Attr.LeftOut || op.Enrolled.Token != "" {
-			need = max(need, cfs.LevelPolicies)
-		}
-		if usesContainment(op) {
-			need = max(need, cfs.LevelContainment)
-		}
-		if need > level {
+		if need := ops.LevelFor(op, level); need > level {
 			return cfs.Errorf(op.Kind.String(), cfs.Unsupported,
 				`needs feature level %d, but the cluster is at level %d: upgrade every server, then run "cfs admin upgrade finish"`, need, level)
 		}
 	}
 	return nil
-}
-
-// usesVolumes reports whether an operation has a field of cfs.LevelVolumes.
-func usesVolumes(op *cfs.Op) bool {
-	return op.CheckQuota || op.Quota != cfs.Quota{} || op.Attr.Volume != 0 || op.Attr.HasSnapshots ||
-		op.Settings.Replicated || op.Settings.Site != 0 || slices.ContainsFunc(op.Groups, func(g cfs.PG) bool { return g.Key != 0 })
-}
-
-// usesTenants reports whether an operation has a field of cfs.LevelTenants.
-func usesTenants(op *cfs.Op) bool {
-	ticketed := func(x cfs.Extent) bool { return x.Ticket != cfs.Ticket{} }
-	return op.Token.ExtraUses != 0 || op.Token.Label != "" || op.Token.Grant != 0 || op.Enrolled.Grant != 0 ||
-		slices.ContainsFunc(op.Extents, ticketed) || slices.ContainsFunc(op.Expect, ticketed)
-}
-
-// usesContainment reports whether an operation has a field of cfs.LevelContainment.
-func usesContainment(op *cfs.Op) bool {
-	return op.Claimant != cfs.AnyUser || op.Job.Reserve != cfs.Reserve{} || op.Lock.Flock || op.Ino == cfs.CreatedIno ||
-		op.Token.Service != "" || op.Enrolled.Service != "" || op.Kind == cfs.OpUnlink && op.Flags != 0 ||
-		op.Kind == cfs.OpSetSchedule && op.Attr.Size != 0
 }
 
 // StillForming is the error for a request that depends on the level before a new cluster has chosen

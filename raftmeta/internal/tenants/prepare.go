@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ctxtime"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/volumes"
@@ -154,11 +155,11 @@ func (s *Service) convert(ctx context.Context, v *cfs.GrantVolume) error {
 			v.Volume = a.Volumes[0].ID
 			return nil
 		}
-		op := cfs.Op{Kind: cfs.OpSetVolume, Ino: v.Root, Exclusive: true}
+		create := ops.SetVolume{Root: v.Root, Create: true}
 		if s.log.Map().Level >= cfs.LevelPolicies {
-			op.Flags = cfs.VolumeInherits
+			create.Flags = cfs.VolumeInherits
 		}
-		switch reply, err := s.log.Propose(ctx, op); {
+		switch reply, err := s.log.Propose(ctx, create.Op()); {
 		case err != nil:
 			return err
 		case reply.Kind != cfs.KindOK && reply.Kind != cfs.Busy && reply.Kind != cfs.Exists:

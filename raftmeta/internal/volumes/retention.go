@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 )
 
 // Mounts says which snapshots are in use.
@@ -39,7 +40,7 @@ func (s *Service) deleteExpired(ctx context.Context, sched cfs.Schedule, r *rota
 		if t := taken[i]; i < len(taken)-int(sched.Keep) {
 			err = s.expire(ctx, sched, t, r)
 		} else if t.OverdueNS != 0 { // The schedule keeps more than it did.
-			err = s.proposeScheduled(ctx, sched, cfs.Op{Kind: cfs.OpMarkOverdue, Ino: sched.Dir, Name: t.Name})
+			err = s.proposeScheduled(ctx, sched, ops.MarkOverdue{Dir: sched.Dir, Snapshot: t.Name}.Op())
 		}
 	}
 	return err
@@ -68,7 +69,7 @@ func (s *Service) expire(ctx context.Context, sched cfs.Schedule, t cfs.Snapshot
 		if r.overdue = append(r.overdue, overdueSnapshot{t, clients, until}); t.OverdueNS != 0 || !canMark {
 			return nil
 		}
-		return s.proposeScheduled(ctx, sched, cfs.Op{Kind: cfs.OpMarkOverdue, Ino: sched.Dir, Name: t.Name, Hold: true})
+		return s.proposeScheduled(ctx, sched, ops.MarkOverdue{Dir: sched.Dir, Snapshot: t.Name, Overdue: true}.Op())
 	}
 	return s.proposeScheduled(ctx, sched, cfs.Op{Kind: cfs.OpDeleteSnapshot, Ino: sched.Dir, Name: t.Name})
 }

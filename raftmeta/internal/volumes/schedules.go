@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 )
@@ -121,7 +122,7 @@ func (s *Service) runSchedules(ctx context.Context, now time.Time) (next time.Ti
 // runSchedule takes a snapshot if one is due. It deletes the expired ones even if that fails.
 func (s *Service) runSchedule(ctx context.Context, sched cfs.Schedule, r *rotation, listing *snapshotListing, syncSessions func() error) error {
 	if sched.Path == "" {
-		_, err := s.proposeVolumeOp(ctx, cfs.Op{Kind: cfs.OpSetSchedule, Ino: sched.Dir, Name: sched.Name})
+		_, err := s.proposeVolumeOp(ctx, ops.SetSchedule{Dir: sched.Dir, Name: sched.Name}.Op())
 		return err
 	}
 	if listing.upToDate(sched, r.now) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 )
 
@@ -71,14 +72,16 @@ func (s *Service) changeVolumes(ctx context.Context, req *cfs.Op) (reply *cfs.Re
 	op := cfs.Op{Kind: req.Kind, Ino: req.Ino}
 	switch op.Kind {
 	case cfs.OpSetVolume:
-		op.Quota, op.Exclusive, op.Flags = req.Quota, req.Exclusive, req.Flags&(cfs.VolumeScratch|cfs.VolumeInherits)
-		if op.Ino == 0 && op.Exclusive {
-			if op.Ino, err = s.ensureDir(ctx, req.Dir, req.Name); err != nil {
+		asked := ops.AsSetVolume(req)
+		v := ops.SetVolume{Root: asked.Root, Quota: asked.Quota, Create: asked.Create, Flags: asked.Flags & (cfs.VolumeScratch | cfs.VolumeInherits)}
+		if v.Root == 0 && v.Create {
+			if v.Root, err = s.ensureDir(ctx, asked.Parent, asked.Name); err != nil {
 				return nil, err
 			}
 		}
+		op = v.Op()
 	case cfs.OpSetOwnerQuota:
-		op.Flags, op.Index, op.Quota = req.Flags, req.Index, req.Quota
+		op = ops.AsSetOwnerQuota(req).Op()
 	case cfs.OpRemoveVolume:
 	case cfs.OpCreateSnapshot:
 		op.Name = req.Name
@@ -89,7 +92,7 @@ func (s *Service) changeVolumes(ctx context.Context, req *cfs.Op) (reply *cfs.Re
 		op.Name = req.Name
 		defer s.schedulesChanged.Store(true) // It may have been overdue.
 	case cfs.OpSetSchedule:
-		op.Name, op.Index, op.Flags, op.Attr.Size = req.Name, req.Index, req.Flags, req.Attr.Size
+		op = ops.AsSetSchedule(req).Op()
 		defer s.schedulesChanged.Store(true)
 	default:
 		return nil, cfs.Errorf("volumes", cfs.BadRequest, "operation %v does not change a volume or snapshot", op.Kind)
@@ -112,7 +115,8 @@ func (s *Service) proposeVolumeOp(ctx context.Context, op cfs.Op) (*cfs.Reply, e
 	if err != nil {
 		return nil, err
 	}
-	removes := op.Kind == cfs.OpRemoveVolume || op.Kind == cfs.OpDeleteSnapshot || op.Kind == cfs.OpSetSchedule && op.Flags == 0
+	removesSchedule := op.Kind == cfs.OpSetSchedule && ops.AsSetSchedule(&op).Keep == 0
+	removes := removesSchedule || op.Kind == cfs.OpRemoveVolume || op.Kind == cfs.OpDeleteSnapshot
 	if k := reply.Kind; k == cfs.KindOK || k == cfs.Exists || k == cfs.NotFound && removes {
 		return reply, nil
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
@@ -15,28 +16,29 @@ func (r Reader) encryption() cfs.Encryption {
 }
 
 func (ed Editor) addDataKey(op *cfs.Op) cfs.Kind {
+	key := ops.AsAddDataKey(op)
 	switch {
 	case ed.Level() < cfs.LevelVolumes:
 		return cfs.Unsupported
-	case len(op.Value) == 0 || len(op.Value) > cfs.MaxDataKeyBytes:
+	case len(key.Secret) == 0 || len(key.Secret) > cfs.MaxDataKeyBytes:
 		return cfs.Invalid
-	case op.Index != 0:
-		return ed.replaceSecret(op)
+	case key.Replaces != 0:
+		return ed.replaceSecret(key)
 	case len(ed.DataKeys()) >= cfs.MaxDataKeys:
 		return cfs.NoSpace
 	}
-	ed.putDataKey(cfs.DataKey{ID: cfs.KeyID(ed.AddCounter(schema.CurrentDataKey, 1)), Secret: op.Value, CreatedNS: ed.Now})
-	if ed.Level() >= cfs.LevelContainment && op.Attr.Size != ed.Counter(schema.KeyReserve) {
-		ed.SetCounter(schema.KeyReserve, op.Attr.Size)
+	ed.putDataKey(cfs.DataKey{ID: cfs.KeyID(ed.AddCounter(schema.CurrentDataKey, 1)), Secret: key.Secret, CreatedNS: ed.Now})
+	if ed.Level() >= cfs.LevelContainment && key.ReserveBytes != ed.Counter(schema.KeyReserve) {
+		ed.SetCounter(schema.KeyReserve, key.ReserveBytes)
 	}
 	ed.dropDataKeys()
 	return cfs.KindOK
 }
 
-func (ed Editor) replaceSecret(op *cfs.Op) cfs.Kind {
+func (ed Editor) replaceSecret(key ops.AddDataKey) cfs.Kind {
 	for _, k := range ed.DataKeys() {
-		if uint64(k.ID) == op.Index {
-			k.Secret = op.Value
+		if uint64(k.ID) == key.Replaces {
+			k.Secret = key.Secret
 			ed.putDataKey(k)
 			return cfs.KindOK
 		}
