@@ -21,13 +21,13 @@ const (
 // Proxy forwards connections to one target. Its methods may be used by several
 // goroutines at once.
 type Proxy struct {
-	target      string
 	ln          net.Listener
 	toTarget    direction
 	fromTarget  direction
 	closed      chan struct{}
 	goroutines  sync.WaitGroup
 	mu          sync.Mutex
+	target      string
 	conns       map[net.Conn]struct{}
 	healed      chan struct{} // closed while nothing is cut
 	closedBegun bool
@@ -59,6 +59,14 @@ func (p *Proxy) Addr() string { return p.ln.Addr().String() }
 func (p *Proxy) SetDelay(toTarget, fromTarget time.Duration) {
 	p.toTarget.delayNS.Store(int64(toTarget))
 	p.fromTarget.delayNS.Store(int64(fromTarget))
+}
+
+// Redirect forwards new connections to another target, and returns the previous one.
+func (p *Proxy) Redirect(target string) (previous string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	previous, p.target = p.target, target
+	return previous
 }
 
 // Forwarded returns the bytes that the proxy has forwarded in each direction.
@@ -134,7 +142,10 @@ func (p *Proxy) serve(near net.Conn) {
 	if !p.whole() {
 		return
 	}
-	far, err := net.DialTimeout("tcp", p.target, dialTimeout)
+	p.mu.Lock()
+	target := p.target
+	p.mu.Unlock()
+	far, err := net.DialTimeout("tcp", target, dialTimeout)
 	if err != nil || !p.track(far) {
 		return
 	}

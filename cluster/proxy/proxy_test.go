@@ -141,3 +141,27 @@ func TestTargetThatIsDead(t *testing.T) {
 		t.Error("a connection to a dead target can be read")
 	}
 }
+
+func TestRedirect(t *testing.T) {
+	p, old := start(t)
+	roundTrip(t, old, []byte("old"))
+	detour, err := New("127.0.0.1:0", echo(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer detour.Close()
+	p.Redirect(detour.Addr())
+	c, err := net.Dial("tcp", p.Addr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	roundTrip(t, c, []byte("new"))
+	roundTrip(t, old, []byte("still old"))
+	if sent, _ := detour.Forwarded(); sent != 3 {
+		t.Errorf("the new target got %d bytes, want 3", sent)
+	}
+	if previous := p.Redirect(""); previous != detour.Addr() {
+		t.Errorf("the previous target is %s, want %s", previous, detour.Addr())
+	}
+}
