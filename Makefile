@@ -16,6 +16,8 @@ BENCH ?= .
 GATE  ?=
 # More flags for `cfs-perf gate`. CI passes --relaxed.
 GATE_FLAGS ?=
+# A commit whose programs `make costs` builds and measures, instead of those of this tree.
+RELEASE ?=
 # More flags for the `cfs-perf peers` of `make figures`, such as --rounds 5.
 FIGURES_FLAGS ?=
 # The packages of `make bench` and of the targets that use RUNNER.
@@ -481,6 +483,12 @@ bench: ## run the Go benchmarks, with output for benchstat
 .PHONY: compare
 compare: deps ## compare performance with the commit BASE in TURNS alternating gate runs (TARGETS=dir selects other targets)
 	@TURNS=$(TURNS) hack/compare.sh "$(or $(BASE),$(error compare: set BASE to the commit to compare with))" $(TARGETS)
+
+.PHONY: costs
+costs: ## check the table of costs for every front end (as root); RELEASE=commit measures that release's programs
+	CGO_ENABLED=0 $(GO) build -o bin/ ./cmd/cfs-perf $(if $(RELEASE),,./cmd/cfs ./cmd/cfs-s3)
+	$(if $(RELEASE),hack/release-build.sh bin/release/$(RELEASE) $(RELEASE) cfs cfs-s3)
+	bin/cfs-perf gate --bench costs --cfs bin$(if $(RELEASE),/release/$(RELEASE)) $(GATE_FLAGS)
 
 .PHONY: figures
 figures: deps ## measure the published figures, and regenerate their tables; FIGURES=io-uring measures the cost of lacking it (as root, on an idle machine; TRIAL=1 publishes nothing)

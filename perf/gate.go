@@ -49,6 +49,7 @@ var benchTable = map[string]benchKind{
 	"optrace": {func() benchPlan { return &OptraceConfig{} }, "optrace", false, true},
 	"meta":    {func() benchPlan { return &MetaConfig{} }, "", true, true},
 	"counts":  {func() benchPlan { return &countsConfig{} }, "", false, true},
+	"costs":   {func() benchPlan { return &costsConfig{} }, "", false, true},
 	"ceiling": {func() benchPlan { return &CeilingConfig{} }, "", true, true},
 	"dataset": {func() benchPlan { return &DatasetConfig{} }, "fuse", true, true},
 

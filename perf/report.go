@@ -77,6 +77,8 @@ const (
 	queries   Metric = "queries_per_op"    // metadata queries served
 	shardPuts Metric = "shard_puts_per_op" // summed over the servers
 	shardGets Metric = "shard_gets_per_op" // summed over the servers
+
+	roundTrips Metric = "round_trips_per_op" // serial ones, between a front end and the servers
 )
 
 // metricInfo says how a metric is shown.
@@ -138,6 +140,7 @@ var metricTable = []metricInfo{
 	{queries, "queries/op", "%.3f", 1, "queries/op", 1, "lower", ""},
 	{shardPuts, "shard puts/op", "%.3f", 1, "shard-puts/op", 1, "lower", ""},
 	{shardGets, "shard gets/op", "%.3f", 1, "shard-gets/op", 1, "lower", ""},
+	{roundTrips, "round trips/op", "%.1f", 1, "round-trips/op", 1, "lower", ""},
 	{LogSyncs, "log syncs/op", "%.3f", 1, "log-syncs/op", 1, "lower", ""},
 	{DeviceFlushes, "flushes/op", "%.3f", 1, "flushes/op", 1, "lower", ""},
 	{FuseRequests, "FUSE requests/op", "%.3f", 1, "fuse-requests/op", 1, "lower", ""},
@@ -163,7 +166,7 @@ type Values map[Metric]float64
 type Labels map[string]string
 
 // labelOrder is the order in which labels are shown.
-var labelOrder = []string{"job", "op", "rw", "bs", "depth", "sync", "skew", "records", "state", "engine", "on"}
+var labelOrder = []string{"job", "op", "rw", "bs", "depth", "sync", "skew", "records", "state", "engine", "acl", "on"}
 
 // has reports whether l has all of want.
 func (l Labels) has(want Labels) bool {

@@ -66,6 +66,7 @@ type Target struct {
 // The parameters are the fields of IOConfig, LogConfig, OpenConfig, CleanConfig, ECConfig,
 // WireConfig, FileConfig, FuseConfig, OptraceConfig, MetaConfig, CeilingConfig, DatasetConfig or
 // ReplicationConfig. The bench "counts" takes "rounds" and, optionally, "transport" and "jobs".
+// The bench "costs" takes "rounds" and "limits", a table whose cells become targets.
 type TargetFile struct {
 	Path    string          `json:"-"` // of the file, for errors and reports
 	Bench   string          `json:"bench"`
@@ -147,6 +148,9 @@ func parseTargets(name string, text []byte) (*TargetFile, error) {
 	if err := f.plan.valid(int64(f.Size)); err != nil {
 		// What the command line calls --rw, the file calls rw.
 		return nil, cfs.Errorf(name, cfs.Invalid, "params: %s", strings.ReplaceAll(err.Error(), "--", ""))
+	}
+	if table, ok := f.plan.(*costsConfig); ok {
+		f.Targets = append(f.Targets, table.targets()...)
 	}
 	if len(f.Targets) == 0 {
 		return nil, cfs.Errorf(name, cfs.Invalid, "targets: at least one is required")

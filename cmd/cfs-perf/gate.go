@@ -59,6 +59,7 @@ difference is significant (Mann-Whitney test over all rounds, as in benchstat). 
 are merged. One file may have too few rounds for the test, which the table reports. Alternate
 baseline and new runs to cancel out changes in machine load.`,
 		Example: `  cfs-perf gate --bench counts
+  cfs-perf gate --bench costs --cfs /opt/claudefs-0.5.0/bin
   cfs-perf gate --out before1.json
   cfs-perf gate --baseline before1.json,before2.json,before3.json,before4.json
   cfs-perf gate --recorded new1.json,new2.json --baseline old1.json,old2.json`,
@@ -71,7 +72,7 @@ baseline and new runs to cancel out changes in machine load.`,
 	fl.StringVar(&f.targets, "targets", "", "directory of target files to use instead of the built-in ones")
 	fl.StringSliceVar(&f.benches, "bench", nil, "run only these benchmarks or target files, such as counts or counts-jobs (default: all)")
 	fl.StringVar(&f.dir, "dir", defaultDir(), "directory for temporary files, on the disk to measure")
-	fl.StringVar(&f.cfs, "cfs", besideSelf("cfs"), "path of the cfs binary")
+	fl.StringVar(&f.cfs, "cfs", besideSelf("cfs"), "path of the cfs binary, or a directory with the programs of any release")
 	fl.StringSliceVar(&f.baseline, "baseline", nil, "result files of earlier runs (--out) to compare with")
 	fl.StringSliceVar(&f.recorded, "recorded", nil, "evaluate these result files together instead of running benchmarks")
 	fl.BoolVar(&f.lenient, "allow-unmeasured", false, "do not fail on targets that need something this machine lacks, such as fio or a kernel feature")
@@ -192,6 +193,10 @@ func (f *gateFlags) outcome(cmd *cobra.Command, name string, files []*perf.Targe
 	}
 	if recorded != nil {
 		return recorded.Judge(name, files, baseline), nil
+	}
+	if st, err := os.Stat(f.cfs); err == nil && st.IsDir() {
+		// filepath.Join would turn "." into a name that is looked up in PATH.
+		f.cfs = strings.TrimSuffix(f.cfs, "/") + "/cfs"
 	}
 	progress, clear := progressOn(cmd.ErrOrStderr())
 	defer clear()
