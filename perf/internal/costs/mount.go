@@ -118,10 +118,13 @@ func (d *mountDriver) sync(_ context.Context, names []string) error {
 	return nil
 }
 
-// readDirect makes one read, as a database does on the descriptor with which it also writes.
-func (d *mountDriver) readDirect(name string, buf []byte, off int) error {
-	return d.with(name, unix.O_RDWR|unix.O_DIRECT, func(f *os.File) error {
-		_, err := f.ReadAt(buf, int64(off))
+// readDirect reads as a database does, on the descriptor with which it also writes.
+func (d *mountDriver) readDirect(name string, buf []byte) error {
+	return d.with(name, unix.O_RDWR|unix.O_DIRECT, func(f *os.File) (err error) {
+		// It goes backwards, so that read-ahead cannot hide a call whose parts are serial.
+		for off := len(buf) - callBytes; off >= 0 && err == nil; off -= callBytes {
+			_, err = f.ReadAt(buf[off:][:callBytes], int64(off))
+		}
 		return err
 	})
 }

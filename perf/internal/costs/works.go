@@ -3,6 +3,7 @@ package costs
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -65,7 +66,7 @@ var works = []work{
 		run: (*trial).read, least: Cost{Gets: 4, Trips: 2}},
 	{name: "write-large", what: "write 16 MiB", files: 1, bytes: largeBytes, creates: true, changes: true,
 		run: (*trial).write, least: Cost{Entries: 1, Puts: 6, Trips: 2}},
-	{name: "read-direct", what: "read 8 MiB with O_RDWR|O_DIRECT", files: 1, bytes: largeBytes, mountOnly: true,
+	{name: "read-direct", what: "read 16 MiB with O_RDWR|O_DIRECT", files: 1, bytes: largeBytes, mountOnly: true,
 		run: (*trial).readDirect, least: Cost{Gets: 2, Trips: 2}},
 	{name: "write-direct", what: "write 16 MiB with O_DIRECT|O_DSYNC", files: 1, bytes: largeBytes, changes: true, mountOnly: true,
 		run: (*trial).writeDirect, least: Cost{Entries: 1, Puts: 6, Trips: 2}},
@@ -136,20 +137,19 @@ func (t *trial) open(ctx context.Context) error {
 	})
 }
 
-// verify calls read, which must fill a buffer with the files' content at off.
-func (t *trial) verify(off int, read func(buf []byte) error) error {
-	buf := t.buf[off:]
-	clear(buf)
-	err := read(buf)
-	if err == nil && !bytes.Equal(buf, t.data[off:]) {
-		return fmt.Errorf("the %d bytes at %d differ from those written", len(buf), off)
+// verify calls read, which must fill a buffer with the files' content.
+func (t *trial) verify(read func(buf []byte) error) error {
+	clear(t.buf)
+	err := read(t.buf)
+	if err == nil && !bytes.Equal(t.buf, t.data) {
+		return errors.New("the data differs from what was written")
 	}
 	return err
 }
 
 func (t *trial) read(ctx context.Context) error {
 	return t.each(func(name string) error {
-		return t.verify(0, func(buf []byte) error { return t.driver.read(ctx, name, buf) })
+		return t.verify(func(buf []byte) error { return t.driver.read(ctx, name, buf) })
 	})
 }
 
@@ -174,10 +174,8 @@ func (t *trial) remove(ctx context.Context) error {
 	return t.driver.sync(ctx, nil)
 }
 
-// readDirect reads the end of the file, so that no read-ahead starts.
 func (t *trial) readDirect(context.Context) error {
-	off := len(t.data) - callBytes
-	return t.verify(off, func(buf []byte) error { return t.driver.(*mountDriver).readDirect(t.names[0], buf, off) })
+	return t.verify(func(buf []byte) error { return t.driver.(*mountDriver).readDirect(t.names[0], buf) })
 }
 
 func (t *trial) writeDirect(context.Context) error {
