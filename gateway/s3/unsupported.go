@@ -50,8 +50,8 @@ var writeQueries = map[route][][]string{
 // A read may have other unknown keys, because links add them to bypass caches.
 var unroutedReads = map[route][]string{
 	{http.MethodGet, false}: {
-		"abac", "metadataAnnotationTable", "metadataConfiguration", "metadataInventoryTable",
-		"metadataJournalTable", "metadataTable", "session",
+		"abac", "default-storage-class", "metadataAnnotationTable", "metadataConfiguration",
+		"metadataInventoryTable", "metadataJournalTable", "metadataTable", "session",
 	},
 	{http.MethodGet, true}: {"annotation", "encryption", "renameObject", "restore", "select", "torrent"},
 }
@@ -70,6 +70,7 @@ var unsupportedHeaders = []struct{ prefix, defaultValue, feature string }{
 	{"x-amz-rename-source", "", "Renaming an object"},
 	{"x-amz-request-route", "", "Object Lambda"},
 	{"x-amz-storage-class", "STANDARD", "A storage class other than STANDARD"},
+	{"x-amz-object-lock-event-hold", "OFF", "Object lock"},
 	{"x-amz-mfa", "", "Multi-factor authentication"},
 	{"x-amz-bucket-namespace", "global", "A bucket namespace"},
 }
@@ -141,6 +142,10 @@ func unsupported(req *fasthttp.Request, domain string) string {
 	}
 	if string(query.Peek("x-id")) == "ListDirectoryBuckets" {
 		return "Listing directory buckets"
+	}
+	// Without an upload, "part" is an ordinary unknown key, which a link may add.
+	if query.Has("part") && query.Has("uploadId") {
+		return "Reading a part of an upload"
 	}
 	if !r.accepts(keys) {
 		return fmt.Sprintf("%s with the query %q", r.method, strings.Join(keys, "&"))

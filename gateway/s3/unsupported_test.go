@@ -118,7 +118,7 @@ func TestQueryKeys(t *testing.T) {
 			"DELETE E?versioning", "DELETE E?id=1", "DELETE E/?uploadId=1", "DELETE E?versionId=1",
 		},
 		http.StatusOK: {
-			"GET B/key?v=2&session=1", "HEAD B/key?v=2", "GET B?list-type=2&metadata=true", "POST B/new?uploads",
+			"GET B/key?v=2&session=1&part=1", "HEAD B/key?v=2", "GET B?list-type=2&metadata=true", "POST B/new?uploads",
 			"PUT B/new?x-id=PutObject&x-user=me", "PUT B/new?Content-Type=a/b&Cache-Control=no-cache",
 		},
 		http.StatusBadRequest: {"DELETE E//", "DELETE E//?uploadId=1"},

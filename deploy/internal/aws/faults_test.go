@@ -76,7 +76,12 @@ func newFake(t *testing.T) (*fake, *Provider) {
 			panic(http.ErrAbortHandler)
 		}
 		w.WriteHeader(script[0].status)
-		fmt.Fprint(w, script[0].body)
+		body := script[0].body
+		if script[0].status == http.StatusOK {
+			// The SDK expects EC2 to name the root element after the action.
+			body = strings.ReplaceAll(body, "Response>", action+"Response>")
+		}
+		fmt.Fprint(w, body)
 	}))
 	t.Cleanup(server.Close)
 	p := open(t, testConfig(t, "test", server.URL))
