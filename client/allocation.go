@@ -7,6 +7,7 @@ import (
 	"sort"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/dirty"
 )
 
 // maxAllocatedRanges bounds the ranges of an allocation, at 16 bytes each.
@@ -41,36 +42,31 @@ func (a *allocation) add(off, end uint64) {
 	}
 }
 
-func blocksOf(bytes uint64) uint64 { return (bytes + 511) / 512 }
-
 // dirtyBlocksLocked returns st_blocks of a file with dirty data. a has the committed block count
 // and the current size. If the allocation is unknown, it assumes that nothing is overwritten.
 func (n *inode) dirtyBlocksLocked(a *cfs.Attr) uint64 {
 	if n.allocation.known {
-		return blocksOf(n.allocation.bytes)
+		return dirty.Blocks(n.allocation.bytes)
 	}
-	var dirty uint64
-	for _, k := range n.dirty.chunks {
-		dirty += uint64(k.n)
-	}
-	return max(a.Blocks, min(a.Blocks+blocksOf(dirty), blocksOf(a.Size)))
+	written := uint64(n.dirty.BytesBetween(dirty.Mark{}, n.dirty.Mark()))
+	return max(a.Blocks, min(a.Blocks+dirty.Blocks(written), dirty.Blocks(a.Size)))
 }
 
 // resetAllocationLocked derives the allocation from the committed state. The inode must have no
 // dirty data.
 func (n *inode) resetAllocationLocked() {
 	switch x := &n.extents; {
-	case n.attr.Blocks == 0 || n.dirty.emptied:
+	case n.attr.Blocks == 0 || n.dirty.IsEmptied():
 		n.allocation = allocation{known: true}
 	case x.covers(0) && x.hi == math.MaxUint64:
 		n.allocation = allocation{known: true}
 		for i := range x.rows {
 			n.allocation.add(x.rows[i].Off, x.rows[i].End())
 		}
-	case blocksOf(n.allocation.bytes) != n.attr.Blocks: // a commit failed, or another client wrote
+	case dirty.Blocks(n.allocation.bytes) != n.attr.Blocks: // a commit failed, or another client wrote
 		n.allocation = allocation{}
 	}
-	if deferred := max(n.dirty.pending.allocated, n.dirty.sent.allocated); deferred > 0 {
+	if deferred := n.dirty.Allocated(); deferred > 0 {
 		n.allocation.add(0, deferred)
 	}
 }
@@ -96,10 +92,10 @@ func (n *inode) loadAllocation(ctx context.Context, from Origin) {
 		return
 	}
 	n.mu.Lock()
-	if len(n.dirty.chunks) == 0 {
+	if !n.dirty.HasData() {
 		n.allocation = allocation{}
 	}
-	empty := n.attr.Blocks == 0 || n.dirty.emptied
+	empty := n.attr.Blocks == 0 || n.dirty.IsEmptied()
 	n.mu.Unlock()
 	if empty {
 		return

@@ -45,7 +45,7 @@ func (c *Client) Backlog(buffered []cfs.Ino) Backlog {
 		n.mu.Lock()
 		volume, _ := n.volumeLocked(0)
 		// A commit that only returns a lease does not count.
-		dirty = dirty || len(n.dirty.chunks) > 0 || n.dirty.hasAttrs() || n.queued.ops > 0
+		dirty = dirty || n.dirty.HasData() || n.dirty.HasAttrs() || n.queued.ops > 0
 		n.mu.Unlock()
 		if dirty {
 			add(&b.Dirty, volume)

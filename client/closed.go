@@ -8,6 +8,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/commitqueue"
+	"github.com/claudefs/claudefs/client/internal/dirty"
 	"github.com/claudefs/claudefs/internal/loss"
 )
 
@@ -18,7 +19,7 @@ const queueDelay = 50 * time.Millisecond
 // closedData is the part of a file's dirty data that was written before a close. Later changes of
 // names wait for its barrier.
 type closedData struct {
-	upTo    dirtyMark
+	upTo    dirty.Mark
 	barrier *commitqueue.Barrier
 }
 
@@ -53,12 +54,12 @@ func (n *inode) markClosed() bool {
 
 func (n *inode) markClosedLocked() bool {
 	d, q := &n.dirty, n.c.queue
-	last, m := len(n.closes)-1, d.mark()
-	if d.truncated { // The file has no other copy of its data.
-		d.truncated = false
-		defer n.writeBackLocked(anyChunk, false)
+	last, m := len(n.closes)-1, d.Mark()
+	if n.truncated { // The file has no other copy of its data.
+		n.truncated = false
+		defer n.writeBackLocked(m, false)
 	}
-	if d.isDone(m) || n.gone || last >= 0 && n.closes[last].upTo == m {
+	if d.IsDone(m) || n.gone || last >= 0 && n.closes[last].upTo == m {
 		return false
 	}
 	risk := commitqueue.NeedsOthers
@@ -69,12 +70,12 @@ func (n *inode) markClosedLocked() bool {
 	}
 	switch {
 	case last < 0:
-		n.closes = []closedData{{m, q.Close(n.ino, n, d.bytesBetween(0, m.seq), risk)}}
+		n.closes = []closedData{{m, q.Close(n.ino, n, d.BytesBetween(dirty.Mark{}, m), risk)}}
 	case q.Extend(n.closes[last].barrier, risk):
 		n.closes[last].upTo = m
 		n.updateClosesLocked()
 	default:
-		n.closes = append(n.closes, closedData{m, q.Close(n.ino, n, d.bytesBetween(n.closes[last].upTo.seq, m.seq), risk)})
+		n.closes = append(n.closes, closedData{m, q.Close(n.ino, n, d.BytesBetween(n.closes[last].upTo, m), risk)})
 	}
 	n.recordLocked(0)
 	return true
@@ -82,15 +83,15 @@ func (n *inode) markClosedLocked() bool {
 
 // updateClosesLocked releases the barriers whose data is committed, and resizes the others.
 func (n *inode) updateClosesLocked() {
-	from := uint64(0)
+	var from dirty.Mark
 	n.closes = slices.DeleteFunc(n.closes, func(c closedData) bool {
-		done := n.dirty.isDone(c.upTo)
+		done := n.dirty.IsDone(c.upTo)
 		if done {
 			n.c.queue.Release(c.barrier, nil, nil)
 		} else {
-			n.c.queue.Resize(c.barrier, n.dirty.bytesBetween(from, c.upTo.seq))
+			n.c.queue.Resize(c.barrier, n.dirty.BytesBetween(from, c.upTo))
 		}
-		from = c.upTo.seq
+		from = c.upTo
 		return done
 	})
 }
@@ -112,18 +113,12 @@ func (n *inode) releaseClosesLocked(lost error) {
 
 // barriersLocked returns the inode's barriers for a commit, and how many of them that completes.
 func (n *inode) barriersLocked(w *commit) (barriers []*commitqueue.Barrier, covered int) {
-	d := &n.dirty
-	if w.Ops[0].Kind == cfs.OpSurrender {
+	if !w.plan.HasChanges() {
 		return nil, 0
-	}
-	changes := d.changesDone
-	if w.hasAttrs {
-		changes = d.changesSent
 	}
 	for _, c := range n.closes {
 		barriers = append(barriers, c.barrier)
-		unsent := func(k *chunk) bool { return k.seq <= c.upTo.seq && k.state != chunkCommitting }
-		if c.upTo.changes <= changes && !slices.ContainsFunc(d.chunks, unsent) {
+		if n.dirty.Completes(c.upTo) {
 			covered++
 		}
 	}
@@ -167,12 +162,16 @@ func (c *Client) commitClosed(inodes []*inode, returnLeases bool) {
 	var pack packer
 	for _, n := range inodes {
 		n.mu.Lock()
-		closed := func(k *chunk) bool { return len(n.closes) > 0 && k.seq <= n.closes[len(n.closes)-1].upTo.seq }
-		n.expediteLocked()
-		if pack.takeLocked(n, closed); returnLeases {
-			n.actLocked(n.state.Return()) // in the same command
+		var closed dirty.Mark
+		if len(n.closes) > 0 {
+			closed = n.closes[len(n.closes)-1].upTo
 		}
-		n.writeBackLocked(closed, true)
+		n.expediteLocked()
+		n.sealIntoLocked(&pack, closed, true)
+		if returnLeases { // This precedes the commit, so that it is part of the same command.
+			n.actLocked(n.state.Return())
+		}
+		n.advanceLocked()
 		n.mu.Unlock()
 	}
 	pack.start(c)

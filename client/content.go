@@ -52,7 +52,7 @@ func opensPassively(flags int) bool {
 	return flags&(unix.O_ACCMODE|unix.O_CREAT|unix.O_TRUNC|unix.O_APPEND) == unix.O_RDWR
 }
 
-func (n *inode) isActiveLocked() bool { return n.active || len(n.dirty.chunks) > 0 }
+func (n *inode) isActiveLocked() bool { return n.active || n.dirty.HasData() }
 
 // isPassive returns cfs.Query.Passive.
 func (t *inodeTable) isPassive(i cfs.Ino) bool {
@@ -112,7 +112,7 @@ func (c *Client) probe(epoch uint64, i cfs.Ino) wire.AckKind {
 // returned. During an absence, other clients may have ignored the lease.
 func (n *inode) advanceContentLocked() {
 	o, l := n.c.frontEnd.content(), n.state.Lease()
-	if o != nil && n.attr.IsRegular() && n.errs.count == 0 && n.dirty.isEmpty() && !n.c.leases.MayBeAbsent() {
+	if o != nil && n.attr.IsRegular() && n.errs.count == 0 && n.dirty.IsEmpty() && !n.c.leases.MayBeAbsent() {
 		o.Advance(n.ino, l.Content, n.attr.ContentVersion())
 	}
 }

@@ -31,7 +31,8 @@
 // Closed data is what was written to a file before a Flush or Close.
 //
 // A chunk is a contiguous run of dirty data. It is sealed, then put (written as stripes by package
-// stripeio, or kept inline if it is small), then committed by a command.
+// stripeio, or kept inline if it is small), then committed by a command. Package dirty has its
+// states and invariants. The inode adds the lock, the memory, the goroutines and the requests.
 //
 // An [Observer] is a cache above the client, such as the kernel's. A [Recorder] keeps a list of the
 // uncommitted changes and the locks for a process that replaces this one after a crash.
@@ -41,6 +42,7 @@
 // # Structure
 //
 //	internal/coherence    the state machine of an inode, and its rights
+//	internal/dirty        a file's uncommitted data and attribute changes, and its next commit
 //	internal/commitqueue  the order and batching of commits
 //	internal/session      connections, commands, heartbeats, lease expiry, space reservations
 //	internal/metacache    attributes, entries and listings under leases
@@ -100,16 +102,6 @@
 // Every handle of a file that has lost a lock fails writes with EIO until it is closed, and the
 // owner's next request fails once. Data that was stored through a mapping before a fence or in an
 // earlier session is not written either; see [Origin]. Package loss decides which later calls fail.
-//
-// # Write-back invariants
-//
-// Builds with the invariants tag assert that:
-//
-//  1. An inode's chunks are in the order of their creation, ranged ones first, and each has its
-//     buffer.
-//  2. The chunks in a commit are the oldest, and an inode has one commit at a time.
-//  3. Every attribute change is deferred, in flight or done, so a flush cannot wait for ever.
-//  4. No queued operation completes twice.
 //
 // # Lock order
 //

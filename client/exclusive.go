@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/dirty"
 	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/internal/ctxtime"
@@ -26,8 +27,8 @@ const (
 
 // leaseReturn says how an inode's exclusive lease is returned. inode.mu guards it.
 type leaseReturn struct {
-	after       uint64 // the last chunk to commit first
-	batched     bool   // it is recalled with many others, so that they share commands
+	after       dirty.Mark // the last chunk to commit first
+	batched     bool       // it is recalled with many others, so that they share commands
 	atLastClose bool
 }
 
@@ -177,8 +178,7 @@ func (e *exclusiveLeases) age(n *inode, now time.Time) {
 	defer n.mu.Unlock()
 	u := coherence.Usage{Busy: n.isOpen() || n.isDirtyLocked() || n.queued.ops > 0, Written: n.writers > 0, FrontEndTTL: e.frontEnd.maxTTL()}
 	if n.actLocked(n.state.Tick(now, u)).Has(coherence.CommitOld) {
-		old := now.Add(-coherence.MaxDirtyAge)
-		n.writeBackLocked(func(k *chunk) bool { return k.born.Before(old) }, n.dirty.pendingSince.Before(old))
+		n.writeBackLocked(n.dirty.OlderThan(now.Add(-coherence.MaxDirtyAge)))
 	}
 }
 

@@ -396,12 +396,3 @@ func testStaleCreateReplyGrantsNoLease(t *testing.T) {
 		t.Error("the reply granted a lease of an expired session")
 	}
 }
-
-func TestRetriedMtimeDoesNotUndoWrite(t *testing.T) {
-	for _, written := range []int64{12, 13} {
-		pending := client.RequeueAttrs(cfs.SetMtime|cfs.SetMode|cfs.SetCtime, cfs.Attr{MtimeNS: 12, Mode: 0o600, CtimeNS: 20}, written)
-		if kept := pending&cfs.SetMtime != 0; kept != (written == 12) || pending&cfs.SetMode == 0 {
-			t.Errorf("written at %d: the pending mask is %#x", written, pending)
-		}
-	}
-}

@@ -121,12 +121,13 @@ func WriteBackErrors(f *File) int {
 // WriteBack commits a file, and leaves a write-back error unreported.
 func WriteBack(ctx context.Context, f *File) error { return f.n.flush(ctx) }
 
-// WriteBackFirstChunk commits only the dirty chunk at offset 0, which must be one of two.
+// WriteBackFirstChunk commits only the oldest open chunk.
 func WriteBackFirstChunk(ctx context.Context, f *File) error {
 	f.n.mu.Lock()
 	defer f.n.mu.Unlock()
-	f.n.writeBackLocked(func(k *chunk) bool { return k.off == 0 }, false)
-	return f.n.waitLocked(ctx, func() bool { return len(f.n.dirty.chunks) == 1 })
+	first := f.n.dirty.Open()[0].Mark()
+	f.n.writeBackLocked(first, false)
+	return f.n.waitLocked(ctx, func() bool { return f.n.dirty.IsDone(first) })
 }
 
 // RunTimers does the periodic write-back and return of idle leases as if the time were now.
@@ -168,14 +169,6 @@ func AddBufferedBytes(c *Client, n int64) {
 	m.used += n
 	close(m.freed)
 	m.freed = make(chan struct{})
-}
-
-// RequeueAttrs returns the attributes that are pending after a commit of sent has failed, if the
-// file was last written at writtenNS.
-func RequeueAttrs(mask cfs.SetMask, sent cfs.Attr, writtenNS int64) cfs.SetMask {
-	d := dirtyData{sent: attrDelta{mask: mask, attr: sent}, mtimeNS: writtenNS}
-	d.requeueAttrs()
-	return d.pending.mask
 }
 
 // Exclusive leases.

@@ -165,7 +165,7 @@ func (n *inode) install(a *cfs.Answer, g metacache.Grant, off, version uint64) e
 			n.c.extentRuns.add(n, old)
 		}
 		n.extents = x
-		if n.writers > 0 && len(n.dirty.chunks) == 0 {
+		if n.writers > 0 && !n.dirty.HasData() {
 			n.resetAllocationLocked() // any later change of attributes drops the extents
 		}
 	}

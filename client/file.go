@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/dirty"
 )
 
 // File is an open handle of a regular file. Its methods may be called from any
@@ -134,7 +135,7 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 	return f.write(ctx, p, off, nil)
 }
 
-// write is Write of bytes that may already be stored; see chunk.borrowed.
+// write is Write of bytes that may already be stored; see dirty.Write.
 func (f *File) write(ctx context.Context, p []byte, off uint64, borrowed []cfs.Extent) (int, error) {
 	from := f.origin(ctx)
 	if err := f.checkError(ctx, true); err != nil {
@@ -155,22 +156,24 @@ func (f *File) write(ctx context.Context, p []byte, off uint64, borrowed []cfs.E
 	if from.Mapped {
 		f.n.noteMappedWrite(byteRange{off, off + uint64(len(p))})
 	}
-	at := spot{off: off, atEnd: f.appends(), from: from, expiry: expiryModeOf(ctx), borrowed: borrowed}
-	at.ranged = f.leaseRange(ctx, &at, len(p))
+	at := spot{off: off, appends: f.appends(), from: from, expiry: expiryModeOf(ctx), borrowed: borrowed}
+	if f.leaseRange(ctx, &at, len(p)) {
+		at.placement = dirty.InLeasedRange
+	}
 	n, err := f.n.write(ctx, p, &at)
 	switch {
 	case err != nil:
 		if isFinalRefusal(err) {
 			f.n.salvageDeferred(from, p, off, err)
 		}
-		if at.tentative && n > 0 && f.n.sync(ctx) != nil {
+		if at.isContended() && n > 0 && f.n.sync(ctx) != nil {
 			n = 0 // The bytes of a short write must be visible.
 		}
 	case f.flags&(unix.O_SYNC|unix.O_DSYNC) != 0:
 		err = f.Sync(ctx)
-	case from.Deferred && !at.tentative && !at.awaited && f.n.isRecorded():
+	case from.Deferred && !at.isContended() && !at.awaited && f.n.isRecorded():
 		err = f.commitStores(ctx)
-	case at.tentative || at.expiry == expiresUntilCommitted || !at.ranged && !f.n.mayBuffer(ctx) || at.awaited || !f.n.isRecorded():
+	case at.isContended() || at.expiry == expiresUntilCommitted || !at.isRanged() && !f.n.mayBuffer(ctx) || at.awaited || !f.n.isRecorded():
 		if err = f.n.sync(ctx); err == nil {
 			err = f.checkError(ctx, true)
 		}

@@ -20,7 +20,7 @@ func (c *Client) Fingerprint(ctx context.Context, i cfs.Ino) (uint64, error) {
 		return 0, cfs.Errorf("fingerprint", cfs.Closed, "the file is not open")
 	}
 	n.mu.Lock()
-	dirty := len(n.dirty.chunks) > 0 || n.dirty.emptied
+	dirty := n.dirty.HasData() || n.dirty.IsEmptied()
 	n.mu.Unlock()
 	if dirty {
 		return 0, cfs.Errorf("fingerprint", cfs.Busy, "the file has dirty data")

@@ -3,51 +3,40 @@ package client
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/dirty"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/internal/invariants"
 	"github.com/claudefs/claudefs/internal/optrace"
 )
 
-// writeBackLocked starts to commit the chunks that match which and, if attrs is set, the deferred
+// writeBackLocked starts to commit the chunks up to a mark and, if attrs is set, the deferred
 // attribute changes.
-func (n *inode) writeBackLocked(which func(*chunk) bool, attrs bool) {
-	n.sealLocked(which, attrs)
+func (n *inode) writeBackLocked(upTo dirty.Mark, attrs bool) {
+	n.sealLocked(upTo, attrs)
 	n.advanceLocked()
 }
 
 // sealLocked is writeBackLocked without the start of a commit.
-func (n *inode) sealLocked(which func(*chunk) bool, attrs bool) {
-	d := &n.dirty
-	d.pendingDue = d.pending.mask != 0 && (d.pendingDue || attrs)
-	due := func(k *chunk) bool { return which(k) || d.pendingDue && k.seq <= d.pendingSeq }
+func (n *inode) sealLocked(upTo dirty.Mark, attrs bool) {
 	var pack packer
-	pack.takeLocked(n, due)
+	n.sealIntoLocked(&pack, upTo, attrs)
 	pack.start(n.c)
-	var sealed []*chunk
-	stale := func(k *chunk) bool { return k.sess != n.c.sessions.Current() }
-	for _, k := range d.chunks {
-		if k.state != chunkOpen || !due(k) {
-			continue
-		}
-		k.seal()
-		if k.borrowed != nil && !stale(k) {
-			k.extents, k.state = k.borrowed, chunkPut
+}
+
+// sealIntoLocked is sealLocked, but leaves the chunks that should share a stripe to a packer.
+func (n *inode) sealIntoLocked(pack *packer, upTo dirty.Mark, attrs bool) {
+	sess := n.c.sessions.Current()
+	unpacked := pack.takeLocked(n, n.dirty.Seal(upTo, attrs, dirtySession(sess)))
+	for _, set := range together(unpacked) {
+		// An inline put needs no I/O, so it spares a small file's fsync the goroutine.
+		if isAllOf(sess, set) && n.c.putInline(set) {
+			n.dirty.PutDone(n.env(), set, nil)
 		} else {
-			sealed = append(sealed, k)
-		}
-	}
-	for _, ks := range together(sealed) {
-		if slices.ContainsFunc(ks, stale) || !n.c.putInline(ks) {
-			n.c.wg.Go(func() { n.put(ks) })
-			continue
-		}
-		for _, k := range ks {
-			k.state = chunkPut
+			n.c.wg.Go(func() { n.put(set) })
 		}
 	}
 }
@@ -57,13 +46,13 @@ func (n *inode) sealLocked(which func(*chunk) bool, attrs bool) {
 func (n *inode) flush(ctx context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	upTo, stalls := n.dirty.mark(), n.stalls
-	n.sealLocked(anyChunk, true)
+	upTo, stalls := n.dirty.Mark(), n.stalls
+	n.sealLocked(upTo, true)
 	if w := n.nextCommitLocked(); w != nil && !n.commitOnThreadLocked(ctx, w) {
 		n.sendLocked(w)
 	}
-	err := n.waitLocked(ctx, func() bool { return n.dirty.isDone(upTo) || n.stalls != stalls })
-	if err == nil && !n.dirty.isDone(upTo) {
+	err := n.waitLocked(ctx, func() bool { return n.dirty.IsDone(upTo) || n.stalls != stalls })
+	if err == nil && !n.dirty.IsDone(upTo) {
 		err = cfs.Errorf("flush", cfs.NoSpace, "the devices are full; the data stays in memory until space is freed")
 	}
 	return err
@@ -122,34 +111,16 @@ func (n *inode) settled(ctx context.Context, fn func() error) error {
 	return fn()
 }
 
-// removeChunksLocked removes the chunks that match which. If err is not nil, their data is lost.
-// The caller must call movedLocked.
-func (n *inode) removeChunksLocked(which func(*chunk) bool, err error) {
-	n.dirty.chunks = slices.DeleteFunc(n.dirty.chunks, func(k *chunk) bool {
-		if !which(k) {
-			return false
-		}
-		if err != nil && !n.gone && !n.c.meansDeleted(err) {
-			n.c.salvage.add(n.ino, k.off, k.data(), err)
-		}
-		if k.state == chunkSealed || k.state == chunkCommitting {
-			k.state = chunkDropped // Its put or commit has the slab.
-		} else {
-			n.c.free(k)
-		}
-		return true
-	})
-	if err != nil {
-		n.loseLocked(err)
-	}
-}
-
 // meansDeleted reports whether a commit has failed only because its file was deleted.
 func (c *core) meansDeleted(err error) bool { return errors.Is(err, cfs.Stale) && !c.confined() }
 
+// isDiscardedLocked reports whether this client has deleted the file, and need not store its data.
+func (n *inode) isDiscardedLocked() bool { return n.gone && !n.queued.storeFirst }
+
 // loseLocked records that an accepted change will never be committed.
 func (n *inode) loseLocked(err error) {
-	if n.errs.recordLoss(err); n.c.meansDeleted(err) || n.gone && !n.queued.storeFirst {
+	n.errs.recordLoss(err)
+	if n.c.meansDeleted(err) || n.isDiscardedLocked() {
 		err = nil
 	}
 	n.releaseClosesLocked(err)
@@ -158,7 +129,9 @@ func (n *inode) loseLocked(err error) {
 // movedLocked wakes the waiters after dirty data has left, or the exclusive lease has ended.
 func (n *inode) movedLocked() {
 	if invariants.Enabled {
-		n.checkWriteBackLocked()
+		err := n.dirty.Verify()
+		invariants.Check(err == nil, "inode %d: %v", n.ino, err)
+		invariants.Check(n.queued.ops >= 0, "inode %d has %d queued operations", n.ino, n.queued.ops)
 	}
 	n.updateClosesLocked()
 	n.recordLocked(0)
@@ -166,25 +139,12 @@ func (n *inode) movedLocked() {
 	n.moved.Notify()
 }
 
-// free releases the memory and the reservation of a chunk.
-func (c *Client) free(k *chunk) {
-	k.unstage()
-	k.settle()
-	c.memory.put(k.slab)
-	k.sess.Space.Spend(k.reserved)
-	k.slab, k.reserved = nil, 0
-}
-
 // abandon discards the lease and the dirty data of a session that has ended.
 func (n *inode) abandon(old *session.Session, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	ofOld := func(k *chunk) bool { return k.sess == old }
-	if n.dirty.hasAttrs() || slices.ContainsFunc(n.dirty.chunks, ofOld) {
-		n.removeChunksLocked(ofOld, err)
-	}
+	n.dirty.EndSession(n.env(), dirtySession(old), err)
 	n.releaseLeaseLocked(old.ID)
-	n.dirty.dropPending()
 	n.dropExtentsLocked()
 	n.movedLocked()
 	n.advanceLocked()

@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/dirty"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
 	"github.com/claudefs/claudefs/internal/notify"
 )
@@ -47,7 +48,8 @@ type inode struct {
 	active     bool // one of them has written, or was opened in order to
 	acquiring  bool // a command asks for its exclusive lease
 	gone       bool // this client has removed its last name
-	dirty      dirtyData
+	truncated  bool // since the last close
+	dirty      dirty.File
 	errs       writeErrors
 	users      fileUsers
 	record     inodeRecord
@@ -112,7 +114,7 @@ func (n *inode) overlay(a cfs.Attr) cfs.Attr {
 	defer n.mu.Unlock()
 	n.observeLocked(a)
 	// The holder of an exclusive lease reports its uncommitted changes without a new generation.
-	if a.Owner != 0 && a.Owner != n.c.Session() && a.Gen == n.attr.Gen && !n.state.State().HasLease() && len(n.dirty.chunks) == 0 {
+	if a.Owner != 0 && a.Owner != n.c.Session() && a.Gen == n.attr.Gen && !n.state.State().HasLease() && !n.dirty.HasData() {
 		return a
 	}
 	return n.overlayLocked()
@@ -121,7 +123,8 @@ func (n *inode) overlay(a cfs.Attr) cfs.Attr {
 func (n *inode) overlayLocked() cfs.Attr {
 	a := n.attr
 	n.queued.apply(&a)
-	if n.dirty.apply(&a); len(n.dirty.chunks) > 0 {
+	n.dirty.Apply(&a)
+	if n.dirty.HasData() {
 		a.Blocks = n.dirtyBlocksLocked(&a)
 	}
 	return a
@@ -149,12 +152,12 @@ func (n *inode) size() uint64 {
 	return n.sizeLocked()
 }
 
-func (n *inode) sizeLocked() uint64 { return n.dirty.size(n.attr.Size, true) }
+func (n *inode) sizeLocked() uint64 { return n.dirty.End(n.attr.Size) }
 
 func (n *inode) isOpen() bool { return n.refs.Load() > 0 }
 
 // isDirtyLocked reports whether data or attributes are uncommitted.
-func (n *inode) isDirtyLocked() bool { return !n.dirty.isEmpty() || n.commit != nil }
+func (n *inode) isDirtyLocked() bool { return !n.dirty.IsEmpty() || n.commit != nil }
 
 // isPinned reports whether the inode must stay in the table, for a lease or an uncommitted change.
 func (n *inode) isPinned() bool {
@@ -206,7 +209,7 @@ func (t *inodeTable) has(i cfs.Ino, r coherence.Rights) bool {
 // actLocked starts the commits and returns of an action, except for CommitOld. It returns a.
 func (n *inode) actLocked(a coherence.Action) coherence.Action {
 	if a.Has(coherence.Surrender) {
-		n.returning.after = n.dirty.seq
+		n.returning.after = n.dirty.Mark()
 		n.xattrs.Store(nil)
 		n.c.exclusive.returning.Add(1)
 	}
@@ -215,9 +218,9 @@ func (n *inode) actLocked(a coherence.Action) coherence.Action {
 	}
 	switch {
 	case a.Has(coherence.CommitAll):
-		n.writeBackLocked(anyChunk, true)
+		n.writeBackLocked(n.dirty.Mark(), true)
 	case a.Has(coherence.CommitRanged):
-		n.writeBackLocked(func(k *chunk) bool { return k.ranged }, false)
+		n.writeBackLocked(n.dirty.Ranged(), false)
 	}
 	return a
 }

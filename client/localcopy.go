@@ -20,7 +20,7 @@ func (f *File) Committed(ctx context.Context) (a cfs.Attr, ok bool, err error) {
 		return cfs.Attr{}, false, err
 	}
 	n.mu.Lock()
-	a, ok = n.attr, !n.isDirtyLocked() && !n.dirty.emptied && n.queued.ops == 0
+	a, ok = n.attr, !n.isDirtyLocked() && !n.dirty.IsEmptied() && n.queued.ops == 0
 	n.mu.Unlock()
 	if ok {
 		f.accessed()

@@ -35,7 +35,16 @@ type slab struct {
 	b     []byte // slabSizes[class] + stripeio.Padding
 }
 
-func (s *slab) size() int { return slabSizes[s.class] }
+// size returns how many bytes of data fit, which is 0 for a nil slab.
+func (s *slab) size() int {
+	if s == nil {
+		return 0
+	}
+	return slabSizes[s.class]
+}
+
+// buffer returns the part of the slab that is for data.
+func (s *slab) buffer() []byte { return s.b[:s.size():s.size()] }
 
 func newMemory(limit int64) *memory {
 	return &memory{limit: limit, short: make(chan struct{}, 1), pressure: make(chan struct{}, 1), freed: make(chan struct{})}

@@ -170,7 +170,7 @@ func (c *Client) SetAttr(ctx context.Context, cred cfs.Cred, i cfs.Ino, mask cfs
 func (n *inode) resized() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.dirty.truncated = true
+	n.truncated = true
 	n.dropExtentsLocked()
 }
 

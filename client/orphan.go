@@ -96,8 +96,7 @@ func (n *inode) discardLocked() {
 	}
 	n.errs.muted = true
 	n.releaseLeaseLocked(n.state.Lease().Session) // The lease ends with the inode.
-	n.dirty.dropPending()
-	n.removeChunksLocked(anyChunk, nil)
+	n.dirty.Drop(n.env(), nil)
 	n.movedLocked()
 }
 

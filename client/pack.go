@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/coherence"
+	"github.com/claudefs/claudefs/client/internal/dirty"
 	"github.com/claudefs/claudefs/internal/optrace"
 )
 
@@ -15,35 +16,43 @@ type packer struct{ parts []packPart }
 
 type packPart struct {
 	n      *inode
-	k      *chunk
+	k      *dirty.Chunk
 	volume cfs.VolumeID
 }
 
-// isPackableLocked reports whether a chunk should share a stripe. A nearly full cluster does not
-// pack, because deleting a packed file frees its space only after the others have been rewritten.
-func (n *inode) isPackableLocked(k *chunk) bool {
-	return k.state == chunkOpen && k.borrowed == nil && k.n > cfs.MaxInline && k.n <= cfs.MaxPacked && (n.sizeLocked() <= cfs.MaxPacked || !n.rightsLocked().Has(coherence.Unshared)) &&
-		n.c.maps.Current().Level >= cfs.LevelSharing && !n.c.sessions.SpaceLow.Load()
+// mayPackLocked reports whether the file's chunks may share stripes with others.
+func (n *inode) mayPackLocked() bool {
+	// A nearly full cluster does not pack, because deleting a packed file frees its space only after
+	// the others have been rewritten.
+	if n.c.maps.Current().Level < cfs.LevelSharing || n.c.sessions.SpaceLow.Load() {
+		return false
+	}
+	return n.sizeLocked() <= cfs.MaxPacked || !n.rightsLocked().Has(coherence.Unshared)
 }
 
-func anyChunk(*chunk) bool { return true }
-
-// takeLocked seals the packable chunks that match which. The caller must call start.
-func (p *packer) takeLocked(n *inode, which func(*chunk) bool) {
-	for _, k := range n.dirty.chunks {
-		if which(k) && n.isPackableLocked(k) {
-			k.seal()
+// takeLocked takes those sealed chunks that should share a stripe, and returns the others that need
+// a put. The caller must call start.
+func (p *packer) takeLocked(n *inode, sealed []*dirty.Chunk) (others []*dirty.Chunk) {
+	fits := func(k *dirty.Chunk) bool { return k.Len() > cfs.MaxInline && k.Len() <= cfs.MaxPacked }
+	mayPack := slices.ContainsFunc(sealed, fits) && n.mayPackLocked()
+	for _, k := range sealed {
+		switch {
+		case !k.NeedsPut():
+		case mayPack && fits(k):
 			volume, _ := n.volumeLocked(0)
 			p.parts = append(p.parts, packPart{n, k, volume})
+		default:
+			others = append(others, k)
 		}
 	}
+	return others
 }
 
 // start writes the chunks in the background. A stripe never mixes volumes, and has its chunks in
 // the order of a sequential read.
 func (p *packer) start(c *Client) {
 	slices.SortStableFunc(p.parts, func(a, b packPart) int {
-		return cmp.Or(cmp.Compare(a.volume, b.volume), cmp.Compare(a.n.ino, b.n.ino), cmp.Compare(a.k.off, b.k.off))
+		return cmp.Or(cmp.Compare(a.volume, b.volume), cmp.Compare(a.n.ino, b.n.ino), cmp.Compare(a.k.Off(), b.k.Off()))
 	})
 	for len(p.parts) > 0 {
 		pack := p.parts[:nextPack(p.parts, c.maps.Current().StripeBytes())]
@@ -57,11 +66,11 @@ func (p *packer) start(c *Client) {
 func nextPack(parts []packPart, stripeBytes int) (count int) {
 	total := 0
 	for i := 0; i < len(parts) && parts[i].volume == parts[0].volume; i++ {
-		total += parts[i].k.n
+		total += parts[i].k.Len()
 	}
 	share := total / ((total + stripeBytes - 1) / stripeBytes)
-	for size := 0; size < share && (count == 0 || size+parts[count].k.n <= stripeBytes); count++ {
-		size += parts[count].k.n
+	for size := 0; size < share && (count == 0 || size+parts[count].k.Len() <= stripeBytes); count++ {
+		size += parts[count].k.Len()
 	}
 	return count
 }
@@ -70,10 +79,10 @@ func nextPack(parts []packPart, stripeBytes int) (count int) {
 // errors.
 func (c *Client) putPack(pack []packPart) {
 	if len(pack) == 1 {
-		pack[0].n.put([]*chunk{pack[0].k})
+		pack[0].n.put([]*dirty.Chunk{pack[0].k})
 		return
 	}
-	chunks := make([]*chunk, len(pack))
+	chunks := make([]*dirty.Chunk, len(pack))
 	for i, part := range pack {
 		chunks[i] = part.k
 	}
@@ -82,8 +91,8 @@ func (c *Client) putPack(pack []packPart) {
 	end(err)
 	if err != nil {
 		for _, part := range pack {
-			part.k.settle()
-			c.wg.Go(func() { part.n.put([]*chunk{part.k}) })
+			chunkOf(part.k).settle()
+			c.wg.Go(func() { part.n.put([]*dirty.Chunk{part.k}) })
 		}
 		return
 	}
@@ -102,8 +111,8 @@ func (c *Client) sealTogether(inodes []*inode) {
 	var pack packer
 	for _, n := range inodes {
 		n.mu.Lock()
-		pack.takeLocked(n, anyChunk)
-		n.writeBackLocked(anyChunk, true)
+		n.sealIntoLocked(&pack, n.dirty.Mark(), true)
+		n.advanceLocked()
 		n.mu.Unlock()
 	}
 	pack.start(c)

@@ -58,7 +58,7 @@ func (f *File) BeginRead(ctx context.Context, r *PendingRead, p []byte, off uint
 	r.n, r.window, r.step = int(min(uint64(len(p)), size-off)), f.readAhead(off, len(p)), readBlocks
 	limit.Charge(float64(r.n))
 	for _, g := range gaps {
-		if !f.c.stripes.Plan(ctx, &r.request, x.rows, g.off, p[g.off-off:g.end-off]) {
+		if !f.c.stripes.Plan(ctx, &r.request, x.rows, g.Off, p[g.Off-off:g.End-off]) {
 			return
 		}
 	}

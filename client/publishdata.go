@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/dirty"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -52,7 +53,8 @@ func (c *Client) PublishData(ctx context.Context, cred cfs.Cred, dir cfs.Ino, na
 		}
 		// Once the session's floor has passed the stripes, a late copy of the command is refused.
 		defer c.free(k)
-		ops = append(ops, cfs.Op{Kind: cfs.OpWrite, Ino: cfs.CreatedIno, Extents: k.extents, Epochs: k.epochs(), CheckQuota: c.hasQuotas()})
+		extents, epochs := k.Location()
+		ops = append(ops, cfs.Op{Kind: cfs.OpWrite, Ino: cfs.CreatedIno, Extents: extents, Epochs: epochs, CheckQuota: c.hasQuotas()})
 	}
 	err = c.linkOrReplace(ctx, cred, dir, name, &p, slices.Concat(ops, naming))
 	switch kind := cfs.KindOf(err); {
@@ -71,13 +73,13 @@ func (c *Client) storeAlone(ctx context.Context, data []byte) (_ *chunk, err err
 	if err := c.paceWrite(ctx, len(data), Origin{}); err != nil {
 		return nil, err
 	}
-	k := &chunk{sess: c.sessions.Current()}
+	k := newChunk(c.sessions.Current())
 	if k.slab, err = c.memory.get(ctx, len(data)); err != nil {
 		return nil, err
 	}
-	k.fill(data, 0)
+	k.Detach(append(k.slab.b[:0], data...))
 	if err = c.reserveFor(ctx, k); err == nil {
-		err = c.putChunks(ctx, k.sess, []*chunk{k})
+		err = c.putChunks(ctx, k.sess, []*dirty.Chunk{&k.Chunk})
 	}
 	if err != nil {
 		c.free(k)
@@ -88,7 +90,7 @@ func (c *Client) storeAlone(ctx context.Context, data []byte) (_ *chunk, err err
 
 // reserveFor reserves the space for a chunk that has none yet.
 func (c *Client) reserveFor(ctx context.Context, k *chunk) (err error) {
-	need := c.maps.Current().RawBytes(k.n)
+	need := c.maps.Current().RawBytes(k.Len())
 	var spare supplies
 	defer spare.space.Release()
 	for !c.sessions.Cover(&spare.space, k.sess, need) {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/commitqueue"
+	"github.com/claudefs/claudefs/client/internal/dirty"
 	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/internal/optrace"
 )
@@ -135,7 +136,7 @@ func (n *inode) dequeuedLocked(on effect) {
 	q := &n.queued
 	q.ops--
 	if q.links -= on.links; q.ops == 0 {
-		q.links, q.attrs = 0, attrDelta{}
+		q.links, q.attrs = 0, dirty.Attrs{}
 		n.stopStoringLocked()
 		n.pruneUsersLocked()
 	}
@@ -147,15 +148,14 @@ func (n *inode) queuedOpFailed(on effect, p *queuedOp, err error) {
 	defer n.mu.Unlock()
 	created := !on.isDir && p.Ops[0].Kind == cfs.OpCreate
 	if created {
-		n.dirty.dropPending()
-		n.removeChunksLocked(anyChunk, err)
+		n.dirty.Drop(n.env(), err)
 		n.gone, n.queued.neverCreated = true, true
 		n.supersededAt = time.Now() // Stores through its mappings go to the recovery file from now on.
 	} else if n.errs.recordLoss(err); on.links < 0 && !on.isDir && !n.queued.neverCreated {
 		n.gone, n.errs.muted, n.queued.storeFirst = false, false, false // It keeps its name.
 		n.orphan.Store(false)
 	}
-	if n.dequeuedLocked(on); created || losesLease(err) {
+	if n.dequeuedLocked(on); created || dirty.EndsLease(err) {
 		n.releaseLeaseLocked(p.Session.ID)
 	}
 	n.movedLocked()

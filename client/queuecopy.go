@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/coherence"
@@ -86,9 +85,4 @@ func stripeExtents(rows []cfs.Extent, off, end uint64) (parts []cfs.Extent) {
 		return nil
 	}
 	return parts
-}
-
-// refersToBorrowed reports whether a commit names stripes that belong to another file.
-func (w *commit) refersToBorrowed() bool {
-	return slices.ContainsFunc(w.chunks, func(k *chunk) bool { return k.borrowed != nil })
 }

@@ -54,7 +54,7 @@ func (wb *writeBehind) queueLink(d, n *inode, by author, op cfs.Op) (a cfs.Attr,
 		return a, false
 	}
 	// Buffered attributes are older than the link, and a first link publishes the data.
-	if n.gone = false; nameless || n.dirty.hasAttrs() {
+	if n.gone = false; nameless || n.dirty.HasAttrs() {
 		n.markClosedLocked()
 	}
 	op.Lease, op.AtNS = true, changeTime(d.overlayLocked().CtimeNS, a.CtimeNS)
@@ -78,5 +78,5 @@ func (wb *writeBehind) queueLink(d, n *inode, by author, op cfs.Op) (a cfs.Attr,
 func (n *inode) linksChangedLocked(by int, at int64) {
 	n.queued.ops++
 	n.queued.links += by
-	n.queued.attrs.add(0, &cfs.Attr{}, 0, at)
+	n.queued.attrs.Add(0, &cfs.Attr{}, 0, at)
 }

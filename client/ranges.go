@@ -16,12 +16,8 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-const (
-	// busyWriter is the longest pause between the writes of a handle that asks for range leases.
-	busyWriter = time.Second
-	// rangedStripes is how many stripes of ranged data are gathered for one commit.
-	rangedStripes = 3
-)
+// busyWriter is the longest pause between the writes of a handle that asks for range leases.
+const busyWriter = time.Second
 
 // writeHistory is what a handle's earlier writes predict. inode.mu guards it.
 type writeHistory struct {
@@ -32,7 +28,7 @@ type writeHistory struct {
 // isLeasedLocked reports whether range leases cover a write. An append needs the rest of the file.
 func (n *inode) isLeasedLocked(at *spot, size int) bool {
 	off, end := at.off, at.off+uint64(size)
-	if at.atEnd {
+	if at.appends {
 		off, end = n.sizeLocked(), stride.All.End
 	}
 	return n.state.Covers(off, end) && n.rightsLocked().Has(coherence.BufferRanges)
@@ -57,7 +53,7 @@ func (f *File) leaseRange(ctx context.Context, at *spot, size int) bool {
 		n.rangeRequests = ctxsync.NewMutex()
 	}
 	want, predicted := f.history.Next(at.off, at.off+uint64(size))
-	if at.atEnd {
+	if at.appends {
 		want, predicted = stride.Pattern{Off: n.attr.Size, End: stride.All.End}, true
 	}
 	now, covered := time.Now(), n.isLeasedLocked(at, size)
@@ -67,7 +63,7 @@ func (f *File) leaseRange(ctx context.Context, at *spot, size int) bool {
 		covered = n.isLeasedLocked(at, size)
 		n.state.RangeRequested(covered)
 	}
-	if covered && !n.dirty.endsRanged() { // Concurrent writers would keep each other from buffering.
+	if covered && !n.dirty.MayAddRanged() { // Concurrent writers would keep each other from buffering.
 		n.mu.Unlock()
 		defer n.mu.Lock()
 		return n.flush(ctx) == nil
@@ -110,22 +106,12 @@ func (n *inode) requestRangeLocked(ctx context.Context, want stride.Pattern) {
 func (n *inode) revokeRanges() error {
 	d := &n.dirty
 	n.mu.Lock()
-	upTo, a := d.seq, n.actLocked(n.state.RecallRanges())
+	upTo, a := d.Mark(), n.actLocked(n.state.RecallRanges())
 	n.mu.Unlock()
 	n.c.frontEnd.invalidateFor(n.ino, a)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.waitLocked(n.c.ctx, func() bool { return d.startsAfter(0, upTo) || !d.chunks[0].ranged })
-}
-
-// awaitsRangedPuts reports whether a commit should wait for ranged chunks that are still being put.
-func awaitsRangedPuts(chunks []*chunk, stripeBytes int) bool {
-	for i, bytes := 0, 0; i < min(len(chunks), maxOpenChunks) && chunks[i].ranged && bytes < rangedStripes*stripeBytes; i++ {
-		if bytes += chunks[i].n; chunks[i].state != chunkPut {
-			return chunks[i].state == chunkSealed
-		}
-	}
-	return false
+	return n.waitLocked(n.c.ctx, func() bool { return !d.HasRanged(upTo) })
 }
 
 // serveRangeRecall serves a wire.RecallRanges.

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/claudefs/claudefs/client/internal/coherence"
+	"github.com/claudefs/claudefs/client/internal/dirty"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
 )
 
@@ -61,7 +62,7 @@ func (n *inode) read(ctx context.Context, p []byte, off uint64) (int, error) {
 		want := int(min(uint64(len(p)), size-off))
 		var err error
 		for _, g := range gaps {
-			if err = n.readCommitted(ctx, p[g.off-off:g.end-off], g.off, x, try == maxRefetch); err != nil {
+			if err = n.readCommitted(ctx, p[g.Off-off:g.End-off], g.Off, x, try == maxRefetch); err != nil {
 				break
 			}
 		}
@@ -91,15 +92,12 @@ func (n *inode) mayHaveMoved(ctx context.Context, err error) bool {
 	return ctx.Err() == nil && n.c.snapshot.Load().forgetExtents(n.ino) || errors.Is(err, stripeio.ErrShardMissing)
 }
 
-// span is the range [off, end) of a file.
-type span struct{ off, end uint64 }
-
 // readWritten copies what is written here and not yet committed, and returns the
 // file's size, the ranges that must come from the cluster, and the version of the extents of now.
-func (n *inode) readWritten(p []byte, off uint64) (size uint64, gaps []span, version uint64) {
+func (n *inode) readWritten(p []byte, off uint64) (size uint64, gaps []dirty.Span, version uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	size = n.dirty.size(n.attr.Size, false)
+	size = n.dirty.Size(n.attr.Size)
 	if off >= size {
 		return size, nil, 0
 	}
@@ -107,40 +105,7 @@ func (n *inode) readWritten(p []byte, off uint64) (size uint64, gaps []span, ver
 	if n.errs.lost.err != nil {
 		n.c.salvage.noteRead(n.ino, byteRange{off, end})
 	}
-	gaps = []span{{off, end}}
-	for _, k := range n.dirty.chunks { // a later chunk covers an earlier
-		if k.tentative || !k.overlaps(off, end) {
-			continue
-		}
-		from, to := max(off, k.off), min(end, k.end())
-		copy(p[from-off:to-off], k.data()[from-k.off:to-k.off])
-		gaps = cut(gaps, from, to)
-	}
-	if n.dirty.emptied {
-		for _, g := range gaps {
-			clear(p[g.off-off : g.end-off])
-		}
-		gaps = nil
-	}
-	return size, gaps, n.extents.version
-}
-
-// cut takes [off, end) out of the spans.
-func cut(spans []span, off, end uint64) []span {
-	var out []span
-	for _, s := range spans {
-		if s.end <= off || end <= s.off {
-			out = append(out, s)
-			continue
-		}
-		if s.off < off {
-			out = append(out, span{s.off, off})
-		}
-		if end < s.end {
-			out = append(out, span{end, s.end})
-		}
-	}
-	return out
+	return size, n.dirty.Read(p[:end-off], off), n.extents.version
 }
 
 // readCommitted fills p with the file's committed bytes at off. x is the cached run of extents, if

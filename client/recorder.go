@@ -135,10 +135,10 @@ func (n *inode) recordLocked(next Pending) bool {
 
 func (n *inode) pendingLocked(p Pending) Pending {
 	d, r := &n.dirty, &n.record
-	if d.hasAttrs() {
-		p |= attrsPending(d.pending.mask | d.sent.mask)
+	if d.HasAttrs() {
+		p |= attrsPending(d.AttrMask())
 	}
-	if len(d.chunks) > 0 {
+	if d.HasData() {
 		p |= PendingChange | PendingData
 	}
 	if p&PendingData != 0 {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -144,35 +143,4 @@ func (n *inode) flushIfAbsent(ctx context.Context) error {
 		return err
 	}
 	return nil
-}
-
-// supersededLocked handles a commit that conflicts with another client's change. If all dirty data
-// was appended, it is tried again at the new end of the file. Otherwise it is all lost, because the
-// rest would mix with the other client's data.
-func (n *inode) supersededLocked(w *commit, err error) {
-	d := &n.dirty
-	positioned := func(k *chunk) bool { return !k.appended }
-	if len(w.chunks) > 0 && !w.chunks[0].atEnd && !n.gone && !slices.ContainsFunc(d.chunks, positioned) {
-		for _, k := range d.chunks {
-			k.atEnd, k.ranged = true, false
-		}
-		if n.chunksDoneLocked(w.chunks, cfs.Conflict); w.hasAttrs {
-			d.requeueAttrs()
-		}
-		return
-	}
-	if n.gone && !n.queued.storeFirst || n.c.removals.includes(n.ino) {
-		err = nil // This client deletes the file anyway.
-	}
-	if len(d.chunks) == 0 && (d.sent.mask|d.pending.mask)&cfs.SetSize == 0 {
-		n.releaseClosesLocked(nil) // Later changes of names depend on data, not on modes or times.
-	}
-	n.chunksDoneLocked(w.chunks, err)
-	d.finishAttrs()
-	d.dropPending()
-	if n.removeChunksLocked(anyChunk, err); err != nil {
-		n.c.salvage.add(n.ino, 0, nil, err)
-		n.c.frontEnd.start(func(o Observer) { o.ForgetInode(n.ino) })
-	}
-	n.dropExtentsLocked()
 }

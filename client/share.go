@@ -54,7 +54,7 @@ func (t *inodeTable) writes(i cfs.Ino) bool {
 func (n *inode) hasSharedDirtyData() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return len(n.dirty.chunks) > 0 && !n.state.State().HasLease()
+	return n.dirty.HasData() && !n.state.State().HasLease()
 }
 
 // mayBuffer reports whether a write may return before its commit, and asks the leader if that is

@@ -87,7 +87,7 @@ func (n *inode) isWritten() bool {
 	return n.isWrittenLocked()
 }
 
-func (n *inode) isWrittenLocked() bool { return n.writers > 0 || len(n.dirty.chunks) > 0 }
+func (n *inode) isWrittenLocked() bool { return n.writers > 0 || n.dirty.HasData() }
 
 // orphan marks an inode that loses its last name, and reports whether it is open.
 func (t *inodeTable) orphan(i cfs.Ino) bool {

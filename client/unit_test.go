@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"slices"
 	"testing"
 	"time"
 
@@ -16,53 +15,8 @@ import (
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
-func TestCut(t *testing.T) {
-	for _, c := range []struct {
-		in       []span
-		off, end uint64
-		want     []span
-	}{
-		{[]span{{0, 10}}, 3, 5, []span{{0, 3}, {5, 10}}},
-		{[]span{{0, 10}}, 0, 10, nil},
-		{[]span{{0, 10}}, 0, 4, []span{{4, 10}}},
-		{[]span{{0, 10}}, 6, 20, []span{{0, 6}}},
-		{[]span{{0, 10}}, 10, 20, []span{{0, 10}}},
-		{[]span{{5, 10}}, 0, 5, []span{{5, 10}}},
-		{[]span{{0, 4}, {6, 10}}, 2, 8, []span{{0, 2}, {8, 10}}},
-	} {
-		if got := cut(c.in, c.off, c.end); !slices.Equal(got, c.want) {
-			t.Errorf("%v without [%d, %d): %v, want %v", c.in, c.off, c.end, got, c.want)
-		}
-	}
-}
-
-func TestChunk(t *testing.T) {
-	k := &chunk{off: 100, slab: &slab{0, make([]byte, slabSizes[0]+stripeio.Padding)}}
-	k.fill([]byte("abcdef"), 100)
-	k.fill([]byte("XY"), 104)
-	k.fill([]byte("Z"), 106)
-	if string(k.data()) != "abcdXYZ" || k.end() != 107 {
-		t.Errorf("%q to %d", k.data(), k.end())
-	}
-	for _, c := range []struct {
-		off   uint64
-		limit int
-		want  bool
-	}{{99, 100, false}, {100, 100, true}, {107, 100, true}, {108, 100, false}, {107, 7, false}, {106, 7, true}} {
-		if got := k.takes(c.off, c.limit); got != c.want {
-			t.Errorf("takes %d within %d: %v", c.off, c.limit, got)
-		}
-	}
-	if !k.overlaps(106, 200) || k.overlaps(107, 200) || k.overlaps(0, 100) || !k.overlaps(0, 101) {
-		t.Error("overlaps")
-	}
-	if got := k.room(103); got != slabSizes[0]-3 {
-		t.Errorf("room %d", got)
-	}
-	k.state = chunkSealed
-	if k.takes(100, 100) {
-		t.Error("a sealed chunk takes writes")
-	}
+func TestSharedStripesHoldTheFloor(t *testing.T) {
+	k := new(chunk)
 	m := session.NewManager(nil, nil, session.Hooks{})
 	s := m.Resume(session.Saved{NextSeq: 1, NextStripe: 1})
 	floor := func() uint64 {

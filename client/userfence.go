@@ -198,13 +198,12 @@ func (n *inode) fence(users []cfs.User, lockLost bool) {
 		n.state.BreakLocks(time.Now())
 		n.errs.record(errLockBroken)
 	}
-	dirty := !n.dirty.isEmpty()
-	if w := n.commit; w != nil && (len(w.chunks) > 0 || w.hasAttrs || w.empties) {
+	dirty := !n.dirty.IsEmpty()
+	if w := n.commit; w != nil && w.plan.HasChanges() {
 		n.c.queue.FenceCommit(&w.Entry, errFenced)
 	}
 	if dirty {
-		n.dirty.dropPending()
-		n.removeChunksLocked(anyChunk, errFenced)
+		n.dirty.Drop(n.env(), errFenced)
 		n.dropExtentsLocked()
 	}
 	if dirty && !n.gone {

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/dirty"
 	"github.com/claudefs/claudefs/internal/loss"
 )
 
@@ -18,8 +19,8 @@ type fileUse struct {
 type fileUser struct {
 	fileUse
 	handles int
-	upTo    dirtyMark // the last change that the user may have made or seen
-	record  uint32    // in the Recorder, or 0
+	upTo    dirty.Mark // the last change that the user may have made or seen
+	record  uint32     // in the Recorder, or 0
 }
 
 // fileUsers has the users who have a file open, or who may have made or seen one of its uncommitted
@@ -60,7 +61,7 @@ func (n *inode) userLocked(use fileUse) *fileUser {
 // changedByLocked records that a change has just been made without a handle.
 func (n *inode) changedByLocked(w loss.Writer) {
 	if w.User != cfs.AnyUser {
-		n.userLocked(fileUse{w, true}).upTo = n.dirty.mark()
+		n.userLocked(fileUse{w, true}).upTo = n.dirty.Mark()
 	}
 }
 
@@ -76,8 +77,8 @@ func (n *inode) pruneUsersLocked() {
 			u.handles = 0
 		}
 		if u.handles > 0 || u.Writes && keepWriters {
-			u.upTo = n.dirty.mark()
-		} else if n.dirty.isDone(u.upTo) && n.queued.ops == 0 {
+			u.upTo = n.dirty.Mark()
+		} else if n.dirty.IsDone(u.upTo) && n.queued.ops == 0 {
 			n.c.recording.remove(u.record)
 			continue
 		}
@@ -87,7 +88,7 @@ func (n *inode) pruneUsersLocked() {
 }
 
 // hasUncommittedLocked reports whether the inode has a change that could be lost.
-func (n *inode) hasUncommittedLocked() bool { return !n.dirty.isEmpty() || n.queued.ops > 0 }
+func (n *inode) hasUncommittedLocked() bool { return !n.dirty.IsEmpty() || n.queued.ops > 0 }
 
 // writers returns the writers, or nothing if they are unknown.
 func (u *fileUsers) writers() (writers []loss.Writer) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/coherence"
+	"github.com/claudefs/claudefs/client/internal/dirty"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
 )
@@ -15,11 +16,12 @@ var errClosing = cfs.Errorf("write", cfs.IO, "the client is shutting down")
 
 // write adds bytes at a spot. It returns once they are in memory and have space reserved.
 func (n *inode) write(ctx context.Context, p []byte, at *spot) (int, error) {
-	if at.atEnd && !at.ranged {
-		at.tentative = !n.mayBuffer(ctx) // before the lock, because it may ask the leader
+	// This precedes the lock, because it may ask the leader.
+	if at.appends && !at.isRanged() && !n.mayBuffer(ctx) {
+		at.placement = dirty.AtContendedEnd
 	}
 	how := orderShared
-	if at.atEnd {
+	if at.appends {
 		how = orderAlone
 	}
 	if err := n.order.take(ctx, how); err != nil {
@@ -27,7 +29,7 @@ func (n *inode) write(ctx context.Context, p []byte, at *spot) (int, error) {
 	}
 	defer n.order.Release(how)
 	n.loadAllocation(ctx, at.from)
-	if at.atEnd {
+	if at.appends {
 		at.off = n.size()
 	}
 	if at.off > cfs.MaxFileSize || uint64(len(p)) > cfs.MaxFileSize-at.off {
@@ -45,10 +47,10 @@ func (n *inode) write(ctx context.Context, p []byte, at *spot) (int, error) {
 		switch done += took; {
 		case lacks.slab > 0:
 			n.c.memory.put(spare.slab)
-			spare.staged = staged{}
+			spare.staged = 0
 			spare.slab, err = n.c.memory.get(ctx, lacks.slab)
-			if err == nil {
-				spare.stageInSpare(p[done:min(done+lacks.fresh, len(p))])
+			if err == nil && lacks.fresh >= minStaged {
+				spare.staged = copy(spare.slab.b, p[done:done+lacks.fresh])
 			}
 		case lacks.space > 0:
 			spare.space.Release()
@@ -61,11 +63,15 @@ func (n *inode) write(ctx context.Context, p []byte, at *spot) (int, error) {
 	return done, nil
 }
 
+// minStaged is the size from which the bytes that begin a chunk are copied to its slab without the
+// inode's lock, so that threads that write one file copy in parallel.
+const minStaged = 64 << 10
+
 // supplies are what a write has obtained, with no lock held, for its next bytes.
 type supplies struct {
 	slab   *slab
+	staged int // how many of those bytes are at the start of the slab already
 	space  session.Reservation
-	staged staged
 }
 
 // shortage is the size of the slab or of the reservation that a write must obtain first.
@@ -77,155 +83,154 @@ type shortage struct {
 
 // spot is where the next bytes of a write go.
 type spot struct {
-	off   uint64
-	atEnd bool // the handle has O_APPEND
-	moves bool // other clients may append too, so only the commit determines the offset
-	begun bool // some bytes have been copied
-	// ranged is set while range leases cover the write. If it is cleared, the write needs a commit.
-	ranged    bool
-	tentative bool // see chunk.tentative
-	awaited   bool // see chunk.awaited
+	off       uint64
+	appends   bool // the handle has O_APPEND
+	begun     bool // some bytes have been copied
+	placement dirty.Placement
+	awaited   bool // the write waits for its commit; see dirty.Mode
 	from      Origin
 	expiry    expiryMode
 	request   *writeRequest // nil unless the write can still expire
-	borrowed  []cfs.Extent  // see chunk.borrowed
+	borrowed  []cfs.Extent  // see dirty.Write
 }
+
+func (at *spot) isRanged() bool    { return at.placement == dirty.InLeasedRange }
+func (at *spot) isContended() bool { return at.placement == dirty.AtContendedEnd }
 
 // aimLocked sets the offset of an append. It does so again if the lease has ended while the append
 // waited for memory, because another client may have appended since.
 func (n *inode) aimLocked(at *spot) {
-	if !at.atEnd {
+	r := n.rightsLocked()
+	ownsEnd := at.isRanged() || r.Has(coherence.OwnEnd)
+	offsetHolds := ownsEnd || at.placement.Floats()
+	if at.begun && offsetHolds {
 		return
 	}
-	r := n.rightsLocked()
-	if owned := at.ranged || r.Has(coherence.OwnEnd); !at.begun || !at.moves && !owned {
-		at.off, at.moves = n.sizeLocked(), !owned
-		at.tentative = at.moves && (at.tentative || !r.Has(coherence.Unshared))
+	at.off = n.sizeLocked()
+	switch {
+	case at.isRanged():
+	case ownsEnd:
+		at.placement = dirty.AtOffset
+	case at.isContended() || !r.Has(coherence.Unshared):
+		at.placement = dirty.AtContendedEnd
+	default:
+		at.placement = dirty.AtEnd
 	}
 }
+
+// describeLocked chooses the mode of the next bytes of a write. The rights may have changed since
+// its last bytes, because the inode was unlocked.
+func (n *inode) describeLocked(at *spot, size int, sess *session.Session) dirty.Write {
+	if at.isRanged() && !(n.isLeasedLocked(at, size) && n.dirty.MayAddRanged()) {
+		at.placement = dirty.AtOffset // The write now needs a commit.
+	}
+	if at.appends {
+		n.aimLocked(at)
+	}
+	// The front end's own write-back has returned to the program long ago.
+	writesThrough := !at.isRanged() && !at.from.Deferred && n.isSharedLocked()
+	at.awaited = at.awaited || at.isContended() || n.c.replay.isNew(at.from) || writesThrough
+	n.attachRequestLocked(at)
+
+	key := dirty.Key{Session: dirtySession(sess), Mode: dirty.ModeOf(at.placement, at.awaited)}
+	if at.request != nil {
+		key.Request = &at.request.Request
+	}
+	return dirty.Write{Key: key, Off: at.off, Len: size, Appends: at.appends, Begun: at.begun, Borrowed: at.borrowed}
+}
+
+var zeroBlock [cfs.BlockSize]byte
 
 // fill copies the start of p into a chunk and advances at. If spare is not enough for that, it
 // copies nothing and returns what is lacking.
 func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (took int, lacks shortage, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if gap := n.gapLocked(at); gap > 0 {
+	// Another client might write into a hole, unless this one owns the content.
+	if gap := n.dirty.Gap(at.off, n.attr.Size); gap > 0 && !at.appends && n.rightsLocked().Has(coherence.OwnContent) {
 		padding := *at
 		padding.off -= gap
-		padding.borrowed, spare.staged = nil, staged{}
+		padding.borrowed = nil
+		spare.staged = 0 // The zeros may take the slab.
 		_, lacks, err = n.fillLocked(zeroBlock[:gap], &padding, l, spare)
 		return 0, lacks, err
-	}
-	if !at.atEnd && spare.staged.slab == nil && len(p) >= minStaged {
-		n.stageLocked(p, at.off, l.StripeBytes(), spare)
 	}
 	return n.fillLocked(p, at, l, spare)
 }
 
-// minPadded is the size from which a chunk is continued across a gap.
-const minPadded = 64 << 10
-
-var zeroBlock [cfs.BlockSize]byte
-
-// gapLocked returns the size of a hole of less than a block that a sequential writer leaves at the
-// end of the file, as HDF5 does for its headers. Writing it as zeros keeps the stripe whole.
-func (n *inode) gapLocked(at *spot) uint64 {
-	chunks := n.dirty.chunks
-	if at.atEnd || len(chunks) == 0 {
-		return 0
-	}
-	k := chunks[len(chunks)-1]
-	if gap := at.off - k.end(); gap > 0 && gap < cfs.BlockSize && k.state == chunkOpen && k.n >= minPadded && k.end() == n.sizeLocked() &&
-		n.rightsLocked().Has(coherence.OwnContent) {
-		return gap
-	}
-	return 0
-}
-
 func (n *inode) fillLocked(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (took int, lacks shortage, err error) {
-	d, sess, limit := &n.dirty, n.c.sessions.Current(), l.StripeBytes()
+	d, sess, stripeBytes := &n.dirty, n.c.sessions.Current(), l.StripeBytes()
 	if n.c.ending.Load() {
 		return 0, lacks, errClosing
 	}
 	if err := n.fencedLocked(at.from, sess); err != nil {
 		return 0, lacks, err
 	}
-	at.ranged = at.ranged && n.isLeasedLocked(at, len(p)) && d.endsRanged()
-	n.aimLocked(at)
-	at.awaited = at.awaited || at.tentative || n.c.replay.isNew(at.from) || !at.ranged && !at.from.Deferred && n.isSharedLocked()
-	n.attachRequestLocked(at)
-	off := at.off
+	w := n.describeLocked(at, len(p), sess)
+	slot := d.Place(&w, stripeBytes)
+	if slot.SealFirst {
+		n.writeBackLocked(d.Mark(), false)
+	}
+
+	// Memory and space may have to be waited for, which must not happen under the lock.
 	var k *chunk
-	if at.moves {
-		k = d.chunkAtEnd(off, len(p), limit)
+	var reserved uint64
+	if slot.Chunk != nil {
+		k = chunkOf(slot.Chunk)
+		reserved = k.reserved
 	} else {
-		k = d.chunkFor(off, off+uint64(len(p)), limit)
+		lacks.fresh = slot.Take
 	}
-	if k != nil && at.atEnd && !at.begun && len(p) <= limit && k.n+len(p) > limit {
-		// An append stays in one chunk, or a recall could let another client's come between its parts.
-		d.fullEnd, k = k.end(), nil
-		n.writeBackLocked(anyChunk, false)
-	}
-	// Data of an earlier session is lost with it, so its chunks take no more.
-	fresh := k == nil || k.sess != sess || k.ranged != at.ranged || k.tentative != at.tentative || k.awaited != at.awaited || k.request != at.request
-	start, reserved := off, uint64(0)
-	if !fresh {
-		start, reserved = k.off, k.reserved
-	}
-	took = min(len(p), limit-int(off-start))
-	size := int(off-start) + took
-	grows := fresh || k.room(off) < took
-	if lacks.slab = size; fresh && off == d.fullEnd && off > 0 {
-		lacks.slab = limit // a sequential writer will fill the stripe
-	}
-	if fresh {
-		lacks.fresh = took
-	}
-	if grows && (spare.slab == nil || spare.slab.size() < lacks.slab) {
+	if spare.slab.size() < slot.Buffer {
+		lacks.slab = slot.Buffer
 		return 0, lacks, nil
 	}
-	more := max(l.RawBytes(size), reserved) - reserved // Inline data moves to stripes later.
+	more := max(l.RawBytes(slot.Len), reserved) - reserved // Inline data moves to stripes later.
 	if !n.c.sessions.Cover(&spare.space, sess, more) {
 		return 0, shortage{space: more}, nil
 	}
-	if fresh {
-		k = &chunk{off: off, atEnd: at.moves, tentative: at.tentative, ranged: at.ranged, awaited: at.awaited, request: at.request, appended: true, sess: sess}
-		n.appendChunkLocked(k)
-	} else if grows {
-		k.unstage()
-		copy(spare.slab.b, k.data())
-	}
-	if grows {
+
+	p = p[:slot.Take]
+	switch {
+	case k == nil:
+		k = n.addChunkLocked(&w, sess, spare.slab)
+		if spare.staged >= len(p) {
+			p = spare.slab.b[:len(p)] // Fill does not copy bytes onto themselves.
+		}
+		spare.slab = nil
+	case slot.Buffer > 0:
+		k.Grow(spare.slab.buffer())
 		k.slab, spare.slab = spare.slab, k.slab
 	}
-	k.reserved, k.appended = k.reserved+more, k.appended && at.atEnd
-	spare.staged.finish(k, p[:took], off, fresh)
-	if fresh && !at.begun && took == len(p) && !at.atEnd {
-		k.borrowed = at.borrowed
-	}
-	n.allocation.add(off, off+uint64(took))
-	at.off, at.begun = off+uint64(took), true
+	spare.staged = 0
+	k.reserved += more
+
+	// The ctime advances even if this clock is behind, because NFSv3 clients validate their cached
+	// data by the ctime alone.
+	atNS := cmp.Or(at.from.MtimeNS, changeTime(n.attr.CtimeNS, d.LastChangeNS()))
+	full := d.Fill(&k.Chunk, p, &w, atNS, stripeBytes)
+	n.allocation.add(at.off, at.off+uint64(len(p)))
+	at.off += uint64(len(p))
+	at.begun = true
 	n.active = n.writers > 0
-	d.wrote(k, cmp.Or(at.from.MtimeNS, d.writeTime(n.attr.CtimeNS)))
-	if k.n >= limit {
-		d.fullEnd = k.end()
-		// Older ones too: commits go in order.
-		n.writeBackLocked(func(o *chunk) bool { return o.seq <= k.seq }, false)
+	if full {
+		n.writeBackLocked(k.Mark(), false)
 	}
-	return took, shortage{}, nil
+	return len(p), shortage{}, nil
 }
 
-// appendChunkLocked makes k the newest chunk.
-func (n *inode) appendChunkLocked(k *chunk) {
+// addChunkLocked adds a chunk for a write.
+func (n *inode) addChunkLocked(w *dirty.Write, sess *session.Session, s *slab) *chunk {
 	d := &n.dirty
-	if open, bytes := d.openChunks(); open >= maxOpenChunks || k.ranged && bytes >= rangedStripes*n.c.maps.Current().StripeBytes() {
-		n.writeBackLocked(anyChunk, false)
+	if d.IsCrowded(w.Mode, n.c.maps.Current().StripeBytes()) {
+		n.writeBackLocked(d.Mark(), false)
 	}
-	if len(d.chunks) == 0 {
+	if !d.HasData() {
 		n.resetAllocationLocked()
 	}
-	d.seq++
-	k.born, k.seq = time.Now(), d.seq
-	d.chunks = append(d.chunks, k)
+	k := newChunk(sess)
+	k.slab = s
+	d.Add(&k.Chunk, w, s.buffer(), time.Now())
 	n.recordLocked(0)
+	return k
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/client/internal/coherence"
-	"github.com/claudefs/claudefs/internal/invariants"
 )
 
 // runWriteBack commits old dirty data and returns idle leases, until the client ends.
@@ -44,10 +43,9 @@ func fullestInodes(all []*inode, keep int) (seal []*inode) {
 	for _, n := range all {
 		u := usage{n: n}
 		n.mu.Lock()
-		for _, k := range n.dirty.chunks {
-			if k.state == chunkOpen {
-				u.data, u.memory = u.data+k.n, u.memory+k.slab.size()
-			}
+		for _, k := range n.dirty.Open() {
+			u.data += k.Len()
+			u.memory += k.Capacity()
 		}
 		n.mu.Unlock()
 		if u.memory > 0 {
@@ -90,18 +88,4 @@ func (c *Client) flushAll(ctx context.Context, leave bool) error {
 		c.release(n)
 	}
 	return first
-}
-
-// checkWriteBackLocked asserts the invariants of the package doc.
-func (n *inode) checkWriteBackLocked() {
-	d, previous := &n.dirty, &chunk{state: chunkCommitting, ranged: true}
-	for _, k := range d.chunks {
-		invariants.Check(previous.seq < k.seq && k.state != chunkDropped && k.slab != nil, "inode %d: chunk %d after %d is in state %d", n.ino, k.seq, previous.seq, k.state)
-		invariants.Check(k.state != chunkCommitting || n.commit != nil && previous.state == chunkCommitting, "inode %d: chunk %d commits out of order", n.ino, k.seq)
-		invariants.Check(previous.ranged || !k.ranged, "inode %d: ranged chunk %d follows one that is not", n.ino, k.seq)
-		previous = k
-	}
-	invariants.Check(d.changesDone == d.changes || d.changesDone < d.changes && d.hasAttrs(),
-		"inode %d: %d of %d attribute changes are done, and none is left", n.ino, d.changesDone, d.changes)
-	invariants.Check(n.queued.ops >= 0, "inode %d has %d queued operations", n.ino, n.queued.ops)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/commitqueue"
+	"github.com/claudefs/claudefs/client/internal/dirty"
 	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/internal/loss"
@@ -65,7 +66,7 @@ func newQueuedOp(s *session.Session, by author, op cfs.Op, effects ...effect) *q
 type queuedState struct {
 	ops        int // while above 0, attributes from the leader are stale
 	links      int
-	attrs      attrDelta
+	attrs      dirty.Attrs
 	defaultACL *perm.ACL // of a directory, or nil if it is unknown
 	aclSets    int       // commands in flight that change the default ACL
 	aclVersion int       // rises when one of them begins or ends
@@ -84,7 +85,7 @@ func (m *queuedState) apply(a *cfs.Attr) {
 		return
 	}
 	a.Nlink = uint32(max(0, int(a.Nlink)+m.links))
-	m.attrs.apply(a)
+	m.attrs.Apply(a)
 }
 
 // mayQueueLocked reports whether session s may change the inode in memory.
@@ -101,7 +102,7 @@ func (n *inode) mayQueueClaimLocked(op *cfs.Op) bool {
 func (n *inode) entryChangedLocked(links int, at int64) {
 	n.queued.ops++
 	n.queued.links += links
-	n.queued.attrs.add(cfs.SetMtime, &cfs.Attr{MtimeNS: at}, 0, at)
+	n.queued.attrs.Add(cfs.SetMtime, &cfs.Attr{MtimeNS: at}, 0, at)
 	n.state.Use(time.Now())
 }
 
@@ -110,7 +111,7 @@ func (n *inode) entryChangedLocked(links int, at int64) {
 func changeTime(ctimes ...int64) int64 { return max(time.Now().UnixNano(), slices.Max(ctimes)+1) }
 
 // queueableAttrs are the attributes of a directory whose changes may be queued.
-const queueableAttrs = deferrableAttrs &^ (cfs.SetSize | cfs.SetKillPriv)
+const queueableAttrs = dirty.Deferrable &^ (cfs.SetSize | cfs.SetKillPriv)
 
 // push queues an operation. The caller has locked its inodes.
 func (wb *writeBehind) push(p *queuedOp, apply func() bool) bool {
@@ -199,7 +200,7 @@ func (wb *writeBehind) setAttr(ctx context.Context, cred cfs.Cred, d *inode, mas
 		return out, false, nil
 	}
 	d.queued.ops++
-	d.queued.attrs.add(mask, a, dir.Mode, op.AtNS)
+	d.queued.attrs.Add(mask, a, dir.Mode, op.AtNS)
 	d.state.Use(time.Now())
 	return d.overlayLocked(), true, nil
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/dirty"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
 	"github.com/claudefs/claudefs/internal/ctxtime"
@@ -21,56 +22,45 @@ const maxInlineTogether = 64 << 10
 const reservedWait = 10 * time.Second
 
 // put makes the bytes of chunks that were sealed together durable and starts their commit.
-func (n *inode) put(ks []*chunk) {
+func (n *inode) put(chunks []*dirty.Chunk) {
 	sess := n.c.sessions.Current()
 	ctx, end := n.c.conn.BeginTrace(optrace.Commit, n.ino)
 	start := time.Now()
-	err := n.c.putChunks(ctx, sess, ks)
-	for cfs.KindOf(err) == cfs.NoSpace && n.stall(ks, !sess.Space.IsEnforced() || time.Since(start) > reservedWait) {
+	err := n.c.putChunks(ctx, sess, chunks)
+	for cfs.KindOf(err) == cfs.NoSpace && n.stall(chunks, !sess.Space.IsEnforced() || time.Since(start) > reservedWait) {
 		ctxtime.Sleep(ctx, session.MaxBackoff)
-		err = n.c.putChunks(ctx, n.c.sessions.Current(), ks)
+		err = n.c.putChunks(ctx, n.c.sessions.Current(), chunks)
 	}
 	end(err)
-	n.finishPut(ks, err)
+	n.finishPut(chunks, err)
 }
 
 // finishPut starts the commit of chunks, or records their loss.
-func (n *inode) finishPut(ks []*chunk, err error) {
+func (n *inode) finishPut(chunks []*dirty.Chunk, err error) {
 	if err != nil {
 		defer n.c.inodes.settle(n)
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	ks = slices.DeleteFunc(ks, func(k *chunk) bool {
-		if k.state != chunkDropped {
-			k.state = chunkPut
-			return false
-		}
-		n.c.free(k)
-		return true
-	})
-	if len(ks) == 0 {
+	if !n.dirty.PutDone(n.env(), chunks, err) {
 		return
 	}
 	if err != nil {
-		n.removeChunksLocked(func(o *chunk) bool { return slices.Contains(ks, o) }, err)
 		n.movedLocked()
 	}
-	n.advanceLocked() // after a failure too: what is put already may have waited for these chunks
+	n.advanceLocked() // After a failure too: stored chunks may have waited for these.
 }
 
 // stall handles a put that found no space, and reports whether the put is to be retried. Accepted
 // data is kept until there is room, unless its file is deleted. If report is true, the flushes that
 // wait for the put fail.
-func (n *inode) stall(ks []*chunk, report bool) bool {
+func (n *inode) stall(chunks []*dirty.Chunk, report bool) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for _, k := range ks {
-		k.settle()
+	for _, k := range chunks {
+		chunkOf(k).settle()
 	}
-	blocked := func(c closedData) bool { // Deferred attributes wait for the chunks before the newest.
-		return c.upTo.seq >= ks[0].seq || c.upTo.changes > n.dirty.changesDone && n.dirty.pendingSeq >= ks[0].seq
-	}
+	blocked := func(c closedData) bool { return n.dirty.WaitsFor(c.upTo, chunks[0]) }
 	if i := slices.IndexFunc(n.closes, blocked); i >= 0 {
 		if overdue := n.c.queue.Stall(n.closes[i].barrier, report); overdue && !n.queued.replaced {
 			n.stopStoringLocked() // An unlink may depend on operations that wait for this data.
@@ -80,7 +70,7 @@ func (n *inode) stall(ks []*chunk, report bool) bool {
 		n.stalls++
 		n.moved.Notify()
 	}
-	return slices.ContainsFunc(ks, func(k *chunk) bool { return k.state != chunkDropped })
+	return slices.ContainsFunc(chunks, func(k *dirty.Chunk) bool { return !k.Dropped() })
 }
 
 // reportStall makes the flushes fail that wait for a commit behind another file's blocked data.
@@ -93,18 +83,27 @@ func (n *inode) reportStall() {
 
 // putInline turns chunks into inline extents, which needs no I/O. It returns false if they have to
 // be written as stripes instead.
-func (c *Client) putInline(ks []*chunk) bool {
-	n := 0
-	for _, k := range ks {
-		n += k.n
-	}
-	if ks[0].n > cfs.MaxInline || n > maxInlineTogether || c.sessions.InlineFull.Load() {
+func (c *Client) putInline(chunks []*dirty.Chunk) bool {
+	if chunks[0].Len() > cfs.MaxInline || totalLen(chunks) > maxInlineTogether || c.sessions.InlineFull.Load() {
 		return false
 	}
-	for _, k := range ks {
-		k.extents = []cfs.Extent{{Off: k.off, Len: uint64(k.n), Kind: cfs.ExtentInline, Inline: k.data()}}
+	for _, k := range chunks {
+		k.SetLocation([]cfs.Extent{{Off: k.Off(), Len: uint64(k.Len()), Kind: cfs.ExtentInline, Inline: k.Data()}}, nil)
 	}
 	return true
+}
+
+func totalLen(chunks []*dirty.Chunk) (n int) {
+	for _, k := range chunks {
+		n += k.Len()
+	}
+	return n
+}
+
+// isAllOf reports whether all chunks belong to a session. After a session has ended, another client
+// may have written where its chunks belong.
+func isAllOf(sess *session.Session, chunks []*dirty.Chunk) bool {
+	return !slices.ContainsFunc(chunks, func(k *dirty.Chunk) bool { return chunkOf(k).sess != sess })
 }
 
 // putWeight returns the share of Client.puts that a put of n bytes takes. No pooled buffer is
@@ -113,57 +112,58 @@ func (c *core) putWeight(n int) int64 {
 	return min(int64(max(n, cfs.MaxShardSize)), c.cfg.InFlightBytes)
 }
 
-// putChunks turns the bytes of chunks, a set of together's, into extents: inline where they are few, else as
-// many stripes as the groups of the moment need, which the chunks share.
-func (c *Client) putChunks(ctx context.Context, sess *session.Session, ks []*chunk) error {
-	n := 0
-	for _, k := range ks {
-		if k.sess != sess { // another may have written there since that ended
-			return cfs.E("put", cfs.NoSession, nil)
-		}
-		n += k.n
+// putChunks stores the bytes of chunks and sets their locations. They are inline if they are few,
+// and otherwise share as many stripes as the current groups need.
+func (c *Client) putChunks(ctx context.Context, sess *session.Session, chunks []*dirty.Chunk) error {
+	if !isAllOf(sess, chunks) {
+		return cfs.E("put", cfs.NoSession, nil)
 	}
-	if c.putInline(ks) {
+	if c.putInline(chunks) {
 		return nil
 	}
+	n := totalLen(chunks)
 	weight := c.putWeight(n)
 	if err := c.puts.Acquire(ctx, weight); err != nil {
 		return cfs.E("put", cfs.Closed, err)
 	}
 	defer c.puts.Release(weight)
-	buf := ks[0].slab.b
-	if len(ks) > 1 {
+	buf := chunkOf(chunks[0]).slab.b
+	if len(chunks) > 1 {
 		buf = c.packing.Get(n + stripeio.Padding)
 		defer c.packing.Put(buf)
 		at := 0
-		for _, k := range ks {
-			at += copy(buf[at:], k.data())
+		for _, k := range chunks {
+			at += copy(buf[at:], k.Data())
 		}
 	}
 	in := &shared{sess: sess}
-	in.chunks.Store(int32(len(ks)))
-	for _, k := range ks {
-		k.shared = in
+	in.chunks.Store(int32(len(chunks)))
+	for _, k := range chunks {
+		chunkOf(k).shared = in
 	}
+	var epochs []cfs.PGEpoch
 	for at := 0; at < n; {
 		x, epoch, err := c.stripes.Put(ctx, sess, buf[at:], n-at)
 		if err != nil {
-			return err // the chunks leave, and with the last of them what was put
+			return err // The stripes so far are abandoned when the last chunk is settled.
 		}
 		x.Off = uint64(at)
 		at += int(x.Len)
-		in.stripes, in.epochs = append(in.stripes, x), append(in.epochs, epoch)
+		in.stripes = append(in.stripes, x)
+		epochs = append(epochs, epoch)
 	}
 	from := uint64(0)
-	for _, k := range ks {
-		end := from + uint64(k.n)
+	for _, k := range chunks {
+		end := from + uint64(k.Len())
+		var extents []cfs.Extent
 		for i := range in.stripes {
 			if x := &in.stripes[i]; x.Off < end && x.End() > from {
 				part := x.Slice(max(x.Off, from), min(x.End(), end))
-				part.Off += k.off - from
-				k.extents = append(k.extents, part)
+				part.Off += k.Off() - from
+				extents = append(extents, part)
 			}
 		}
+		k.SetLocation(extents, epochs)
 		from = end
 	}
 	return nil

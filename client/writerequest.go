@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/coherence"
+	"github.com/claudefs/claudefs/client/internal/dirty"
 	"github.com/claudefs/claudefs/internal/expiry"
 )
 
@@ -19,14 +20,15 @@ var errWriteExpired = cfs.Errorf("write", cfs.Expired, "the request was abandone
 // Its deadline starts when the data has been stored. On a slow link, many concurrent writes would
 // otherwise all expire, again and again.
 type writeRequest struct {
+	dirty.Request
 	ctx     context.Context // ends when the request is abandoned
 	abandon context.CancelFunc
 	replay  *replayStart // the last one before the request
 
-	// Guarded by inode.mu.
-	deadline time.Time // zero until its first commit
-	dropped  bool
+	deadline time.Time // zero until its first commit; guarded by inode.mu
 }
+
+func requestOf(r *dirty.Request) *writeRequest { return r.Value.(*writeRequest) }
 
 // expiryMode says whether a write can expire.
 type expiryMode uint8
@@ -54,6 +56,7 @@ func (n *inode) attachRequestLocked(at *spot) {
 	}
 	if at.expiry == expiresUntilCommitted || at.awaited || !n.rightsLocked().Has(coherence.BufferWrites) {
 		at.request = &writeRequest{replay: n.c.replay.last.Load()}
+		at.request.Value = at.request
 		at.request.ctx, at.request.abandon = context.WithCancel(context.Background())
 	}
 }
@@ -63,19 +66,15 @@ func (n *inode) attachRequestLocked(at *spot) {
 func (n *inode) endRequest(r *writeRequest, err error) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if r.dropped {
+	if r.Dropped() {
 		err = cmp.Or[error](err, errWriteExpired)
 	}
 	if err == nil {
-		for _, k := range n.dirty.chunks {
-			if k.request == r {
-				k.request = nil
-			}
-		}
+		n.dirty.Acknowledge(&r.Request)
 		return nil
 	}
 	r.abandon() // A commit in flight is withdrawn, and drops its chunks itself.
-	n.removeChunksLocked(func(k *chunk) bool { return k.request == r && k.state != chunkCommitting }, nil)
+	n.dirty.Abandon(n.env(), &r.Request)
 	n.movedLocked()
 	n.advanceLocked()
 	return err
@@ -97,16 +96,15 @@ type expiringCommit struct {
 
 // expiringLocked returns nil if the commit has no unacknowledged write of a gateway.
 func (w *commit) expiringLocked() *expiringCommit {
-	// Deferred attributes were acknowledged, and others must recall the exclusive lease first.
-	if w.hasAttrs || w.empties || w.leased {
+	if !w.plan.MayExpire() {
 		return nil
 	}
 	var e *expiringCommit
-	for _, k := range w.chunks {
-		r := k.request
-		if r == nil {
+	for _, k := range w.plan.Chunks() {
+		if k.Request() == nil {
 			continue
 		}
+		r := requestOf(k.Request())
 		if r.deadline.IsZero() {
 			r.deadline = time.Now().Add(expiry.Timeout)
 		}
@@ -150,19 +148,4 @@ func (e *expiringCommit) execute(traced context.Context, ops []cfs.Op) ([]cfs.Re
 		c.sessions.AwaitClock(ctx)
 	}
 	return res, err
-}
-
-// dropExpiredLocked removes the chunks of abandoned requests after their commit was withdrawn, and
-// returns the others.
-func (n *inode) dropExpiredLocked(chunks []*chunk) (kept []*chunk) {
-	now := time.Now()
-	for _, k := range chunks {
-		if r := k.request; r != nil && (r.dropped || r.isAbandoned(n.c) || !now.Before(r.deadline)) {
-			r.dropped = true
-		} else {
-			kept = append(kept, k)
-		}
-	}
-	n.removeChunksLocked(func(k *chunk) bool { return k.request != nil && k.request.dropped }, nil)
-	return kept
 }

@@ -97,6 +97,7 @@ var importTable = []row{
 	{"internal/layout", []string{"cfs"}, "the planner, the leader and status judge a layout by the same rule"},
 	{"internal/mapdelta", []string{"wire", "wire/wirepb", "cfs"}, "the leader and its clients share one encoding of changes to the map"},
 	{"client/internal/metacache", []string{"internal/twogen", "internal/planted", "cfs"}, "the cache does no I/O and reads no clock"},
+	{"client/internal/dirty", []string{"internal/ops", "perm", "cfs"}, "write-back decides without a lock, a clock or I/O"},
 	{"client/internal/snapcache", []string{"client/internal/ctxsync", "internal/twogen", "cfs"}, "the cache sends queries through a function, and knows no lease"},
 	{"client/internal/prefetch", []string{"client/internal/metacache", "internal/twogen", "cfs"}, "prediction does no I/O and reads no clock"},
 	{"client/internal/stripeio", []string{"client/internal/ctxsync", "wire", "wire/wirepb", "ec", "iopath", "internal/ctr", "internal/invariants", "internal/layout", "internal/optrace", "cfs"}, "stripe I/O needs the cluster map and connections, and no metadata"},
