@@ -84,11 +84,14 @@ func (f *File) Begin(c *Commit, cond *Conditions) (command []cfs.Op) {
 		c.session = c.chunks[0].key.Session
 	}
 	c.leased = cond.Lease == c.session.ID
+	// A new session becomes current before EndSession reports the losses of the old one. In between,
+	// it must not commit what was deferred under the old lease: another client may own the file now.
+	inLeaseSession := c.leased || cond.Lease == 0
 
 	// A deferred truncation shares its command with the first new data. Other clients, and this one
 	// after a crash, then never see an empty file in between.
 	dueAlone := a.due && f.noChunkUpTo(a.afterSeq, 0)
-	c.empties = a.emptied && (hasChunks || dueAlone)
+	c.empties = a.emptied && inLeaseSession && (hasChunks || dueAlone)
 	if c.empties {
 		command = append(command, cfs.Op{Kind: cfs.OpSetAttr, Ino: ino, Mask: cfs.SetSize, AtNS: a.pending.attr.CtimeNS})
 		size = 0
@@ -101,9 +104,7 @@ func (f *File) Begin(c *Commit, cond *Conditions) (command []cfs.Op) {
 	}
 
 	// Attribute changes go with the last chunk that precedes them: an earlier write that was
-	// committed later would undo their mtime. They must not go with the chunks of an ended session
-	// while its successor has the lease, because that command is bound to fail.
-	inLeaseSession := c.leased || cond.Lease == 0
+	// committed later would undo their mtime.
 	wanted := a.due || hasChunks
 	c.hasAttrs = a.pending.mask != 0 && inLeaseSession && wanted && f.noChunkUpTo(a.afterSeq, len(c.chunks))
 	if c.hasAttrs {
