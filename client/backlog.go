@@ -20,6 +20,9 @@ func (c *Client) InContactFor() time.Duration {
 	return time.Duration(now - state.ReadSince)
 }
 
+// OpsLimit returns the operations per second that the rate limits allow the client, or 0 for any.
+func (c *Client) OpsLimit() uint64 { return c.sessions.Ops.Rate() }
+
 // Backlog describes what a client still holds. The volumes are sorted, and are those that the
 // inodes were last known to be in.
 type Backlog struct {

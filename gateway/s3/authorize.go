@@ -66,7 +66,7 @@ func (b *backend) authorize(rc *fasthttp.RequestCtx, action auth.Action, permiss
 		return auth.VerifyPublicAccess(r.fiber, b, action, permission, bucket, key)
 	}
 	return auth.VerifyAccess(r.fiber, b, auth.AccessOptions{
-		Acc: utils.ContextKeyAccount.Get(r.fiber).(auth.Account), Iam: r.server.keys,
+		Acc: utils.ContextKeyAccount.Get(r.fiber).(auth.Account), Iam: r.server.keys[kindOf(rc)],
 		AclPermission: permission, Bucket: bucket, Object: key, Actions: []auth.Action{action},
 	})
 }

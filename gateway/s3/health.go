@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/gofiber/fiber/v3"
+
+	"github.com/claudefs/claudefs/internal/ratelimit"
 )
 
 const (
@@ -22,15 +24,13 @@ func (s *Server) health(c fiber.Ctx) error {
 		return c.Next()
 	}
 	_, err, _ := s.probes.Do("", func() (any, error) {
-		if err := s.contact.Err(); err != nil {
-			return nil, err
-		}
 		ctx, cancel := context.WithTimeout(s.ctx, healthTimeout)
 		defer cancel()
-		if _, err := s.fs.Statfs(ctx); err != nil {
+		if err := s.contact.Probe(ctx); err != nil {
 			return nil, err
 		}
-		return s.fs.GetAttr(ctx, s.fs.Root())
+		// The attributes are usually cached. A miss must not wait behind the requests of a busy gateway.
+		return s.fs.GetAttr(ratelimit.Exempt(ctx), s.fs.Root())
 	})
 	if err != nil {
 		return c.Status(http.StatusServiceUnavailable).SendString("cannot reach the exported directory\n")

@@ -89,4 +89,5 @@ func (r *request) releaseMemory() {
 			r.server.memory.Release(held.caller, held.bytes)
 		}
 	}
+	r.memory, r.document = reservation{}, reservation{}
 }

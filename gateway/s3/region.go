@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// maxRouters bounds the routers that are kept, each of which takes under 1 MiB.
+	// maxRouters bounds the regions whose routers are kept, at under 2 MiB for each.
 	maxRouters = 32
 	// maxRegionBytes bounds the name of a region.
 	maxRegionBytes = 64

@@ -52,19 +52,21 @@ var traceKinds = map[string]string{
 
 // admit is the first handler of a request.
 func (s *Server) admit(c fiber.Ctx) error {
-	r := &request{Context: transport.Context(c.RequestCtx()), server: s, start: time.Now(), fiber: c}
+	rc := c.RequestCtx()
+	r := &request{Context: transport.Context(rc).For(kindOf(rc)), server: s, start: time.Now(), fiber: c}
 	r.trace.Begin(s.cfg.Client.Traces(), 0, r.start)
 	r.trace.Is(traceKinds[c.Method()], 0)
-	c.RequestCtx().SetUserValue(requestKey{}, r)
+	rc.SetUserValue(requestKey{}, r)
+	defer r.delayRefusal(rc)
 	var refusal s3err.APIError
 	// versitygw's own limit ends with the handler, before an object's data is sent.
 	if n := s.inFlight.Add(1); s.cfg.MaxRequests > 0 && n > int64(s.cfg.MaxRequests) {
 		refusal = s3err.GetAPIError(s3err.ErrSlowDown)
-	} else if r.cause = contact.Check(r); r.cause != nil {
+	} else if r.cause = contact.Await(r); r.cause != nil {
 		refusal = keyspace.S3Error(r.cause).BaseError()
 	} else if feature := unsupported(c.Request(), s.cfg.Domain); feature != "" {
 		refusal = notImplemented(feature)
-	} else if r.cause = r.reserveDocument(c.RequestCtx()); r.cause != nil {
+	} else if r.cause = r.reserveDocument(rc); r.cause != nil {
 		refusal = keyspace.S3Error(r.cause).BaseError()
 	} else if err := c.Next(); err != nil {
 		return err
@@ -74,6 +76,14 @@ func (s *Server) admit(c fiber.Ctx) error {
 	r.err = refusal
 	c.Response().Header.SetContentType(fiber.MIMEApplicationXML)
 	return c.Status(refusal.StatusCode()).Send(refusal.XMLBody(utils.EnsureRequestIDs(c)))
+}
+
+// delayRefusal holds back a response that asks for a retry, while a retry would fail too.
+func (r *request) delayRefusal(rc *fasthttp.RequestCtx) {
+	if rc.Response.StatusCode() == http.StatusServiceUnavailable {
+		r.releaseMemory() // The reads that wait for the cluster will need it.
+		contact.DelayRefusal(r, transport.LastRead(rc))
+	}
 }
 
 // Value implements context.Context.
@@ -115,7 +125,7 @@ func (r *request) authenticate(rc *fasthttp.RequestCtx) (context.Context, error)
 		return keyspace.WithCred(r, cred), nil
 	}
 	if r.key.ID != id { // An account has no supplementary groups.
-		key, err := r.server.keys.Get(id)
+		key, err := r.server.keys[kindOf(rc)].Get(id)
 		if errors.Is(err, auth.ErrNoSuchUser) {
 			err = s3err.GetInvalidAccessKeyIdErr(id)
 		}
@@ -138,27 +148,45 @@ func ownerID(ctx context.Context, uid uint32) string {
 }
 
 // call runs a backend method for versitygw. It gives the method a copy of its input and the
-// request's own context, and converts its error. A change has a deadline.
+// request's own context, and converts its error. For a change, it is a step with a deadline.
 func call[In, Out any](ctx context.Context, in In, method func(context.Context, In) (Out, error)) (Out, error) {
 	rc := httpOf(ctx)
-	return callLong(ctx, in, func(ctx context.Context, in In) (Out, error) {
+	return invoke(ctx, in, func(ctx context.Context, in In) (Out, error) {
 		if isChange(rc) {
 			var cancel context.CancelFunc
 			ctx, cancel = contact.WithDeadline(ctx, transport.LastRead(rc))
 			defer cancel()
-		}
-		if err := contact.Check(ctx); err != nil {
-			return *new(Out), err
+			return inStep(ctx, in, method)
 		}
 		return method(ctx, in)
 	})
 }
 
-func isChange(rc *fasthttp.RequestCtx) bool { return !rc.IsGet() && !rc.IsHead() }
+// callLong is like call, for a change whose duration depends on the amount of data. It goes on
+// while its client is connected. A transfer ends its first step, and it starts the others itself.
+func callLong[In, Out any](ctx context.Context, in In, method func(context.Context, In) (Out, error)) (Out, error) {
+	return invoke(ctx, in, func(ctx context.Context, in In) (Out, error) { return inStep(ctx, in, method) })
+}
 
-// callLong is like call, for a method whose duration depends on the amount of data. It goes on
-// while its client is connected, and sets the deadlines of its changes itself.
-func callLong[In, Out any](ctx context.Context, in In, method func(context.Context, In) (Out, error)) (out Out, err error) {
+func inStep[In, Out any](ctx context.Context, in In, method func(context.Context, In) (Out, error)) (out Out, _ error) {
+	err := contact.Step(ctx, func(ctx context.Context) (err error) {
+		out, err = method(ctx, in)
+		return err
+	})
+	return out, err
+}
+
+func isChange(rc *fasthttp.RequestCtx) bool { return !rc.IsGet() && !rc.IsHead() && !rc.IsOptions() }
+
+func kindOf(rc *fasthttp.RequestCtx) contact.Kind {
+	if isChange(rc) {
+		return contact.Change
+	}
+	return contact.Read
+}
+
+// invoke is the part that call and callLong share.
+func invoke[In, Out any](ctx context.Context, in In, method func(context.Context, In) (Out, error)) (out Out, err error) {
 	rc := httpOf(ctx)
 	// An upload reads the connection itself, and starts the watch when it has all its data.
 	if isChange(rc) && rc.UserValue(string(utils.ContextKeyBodyReader)) == nil {

@@ -44,7 +44,7 @@ type Server struct {
 	cancel   context.CancelFunc
 	inFlight atomic.Int64 // requests
 	memory   *budget.Budget
-	keys     *keys.Store
+	keys     map[contact.Kind]*keys.Store // one cache, with the patience of each kind of request
 	contact  *contact.Monitor
 	observer *observer
 	probes   singleflight.Group // health checks
@@ -74,7 +74,8 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.memory = budget.New(cfg.Memory() - cfg.Memory()/largeBufferShare)
 	s.contact = contact.Start(cfg.Client, cfg.Logger)
-	s.keys = keys.New(s.ctx, cfg.Client, cfg.Logger)
+	forReads := keys.New(s.ctx, cfg.Client, contact.ReadPatience, cfg.Logger)
+	s.keys = map[contact.Kind]*keys.Store{contact.Read: forReads, contact.Change: forReads.WithPatience(contact.RefusalDelay)}
 	for _, step := range []func(context.Context) error{s.openRoot, s.serve, s.registerMetrics} {
 		if err := step(ctx); err != nil {
 			return nil, errors.Join(err, s.Close(ctx))
@@ -96,6 +97,19 @@ func (s *Server) openRoot(ctx context.Context) (err error) {
 
 // newRouter returns a handler for the requests that are signed for a region.
 func (s *Server) newRouter(region string) (fasthttp.RequestHandler, error) {
+	// versitygw looks up an access key without naming the request, so each patience needs a router.
+	handlers := map[contact.Kind]fasthttp.RequestHandler{}
+	for kind, store := range s.keys {
+		handler, err := s.newRouterWith(region, store)
+		if err != nil {
+			return nil, err
+		}
+		handlers[kind] = handler
+	}
+	return func(rc *fasthttp.RequestCtx) { handlers[kindOf(rc)](rc) }, nil
+}
+
+func (s *Server) newRouterWith(region string, store *keys.Store) (fasthttp.RequestHandler, error) {
 	options := []s3api.Option{
 		s3api.WithQuiet(), s3api.WithHostStyle(s.cfg.Domain),
 		s3api.WithMiddleware("/", s.health), s3api.WithMiddleware("/", s.admit),
@@ -107,7 +121,7 @@ func (s *Server) newRouter(region string) (fasthttp.RequestHandler, error) {
 	// versitygw requires a root account. Its secret is never revealed, and request.authenticate
 	// would reject it as well.
 	root := middlewares.RootUserConfig{Access: rand.Text(), Secret: rand.Text()}
-	api, err := s3api.New(s.backend, root, region, s.keys, nil, nil, nil, s.observer, options...)
+	api, err := s3api.New(s.backend, root, region, store, nil, nil, nil, s.observer, options...)
 	if err != nil {
 		return nil, cfs.E(startOp, cfs.Invalid, err)
 	}

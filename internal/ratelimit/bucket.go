@@ -43,6 +43,9 @@ type Bucket struct {
 // Limited reports whether the bucket has a rate.
 func (b *Bucket) Limited() bool { return b.rate.Load() != 0 }
 
+// Rate returns the tokens per second, or 0 if the bucket has no limit.
+func (b *Bucket) Rate() uint64 { return b.rate.Load() }
+
 // SetRate sets the tokens per second. Zero removes the limit.
 func (b *Bucket) SetRate(rate uint64) {
 	b.mu.Lock()
@@ -82,9 +85,15 @@ func (b *Bucket) take(n float64) float64 {
 // caller can then tell a rate limit from an outage.
 type DelayedKey struct{}
 
+type exemptKey struct{}
+
+// Exempt returns a context for which Wait neither takes tokens nor waits. It is for health probes,
+// which must not queue behind requests. The caller keeps their number small.
+func Exempt(ctx context.Context) context.Context { return context.WithValue(ctx, exemptKey{}, true) }
+
 // Wait takes n tokens, and waits until the earlier ones are paid for.
 func (b *Bucket) Wait(ctx context.Context, n float64) error {
-	if !b.Limited() {
+	if !b.Limited() || ctx.Value(exemptKey{}) != nil {
 		return nil
 	}
 	for total := b.take(n); ; {

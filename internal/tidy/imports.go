@@ -24,10 +24,10 @@ var importTable = []row{
 	{"test", []string{"..."}, "whole-cluster tests see everything"},
 
 	{"fuse", []string{"internal/loss", "internal/fusehost", "internal/fusermount", "internal/twogen", "internal/planted", "internal/top", "internal/sysmem", "client", "perm", "fuse/filecache", "fuse/internal/...", "bpf", "internal/cachectl", "internal/mountctl", "internal/mountinfo", "internal/mountkeep", "internal/notify", "internal/optrace", "internal/ratelimit", "cfs"}, "a front end stands on the client alone; bpf measures how long requests wait in the kernel"},
-	{"gateway/internal/contact", []string{"internal/expiry", "cfs"}, "all gateways abandon requests by the same rules"},
+	{"gateway/internal/contact", []string{"internal/expiry", "internal/ratelimit", "cfs"}, "all gateways abandon requests by the same rules"},
 	{"gateway/nfs", []string{"gateway/internal/contact", "internal/expiry", "internal/resolver", "vfs", "perm", "client", "internal/optrace", "internal/xdr", "internal/durable", "cfs"}, "a gateway translates its protocol into calls of vfs"},
 	{"gateway/nfs/internal/nfstest", []string{"admin", "client", "internal/sim/simhost", "internal/sim/simnet", "internal/testkit/testcluster", "cfs"}, "the gateway's tests run against a real server"},
-	{"gateway/s3", []string{"gateway/internal/contact", "internal/expiry", "vfs", "perm", "client", "internal/optrace", "cfs"}, "a gateway translates its protocol into calls of vfs"},
+	{"gateway/s3", []string{"gateway/internal/contact", "internal/expiry", "internal/ratelimit", "vfs", "perm", "client", "internal/optrace", "cfs"}, "a gateway translates its protocol into calls of vfs"},
 	{"sdk", []string{"vfs", "perm", "client", "identity", "pki", "internal/hostport", "cfs"}, "a path layer over vfs, which connects by itself"},
 	{"vfs", []string{"internal/top", "client", "perm", "internal/notify", "cfs"}, "a front end's checks, over the client alone"},
 	{"fuse/filecache", []string{"internal/cachectl", "internal/durable", "internal/notify", "cfs"}, "whole files in a local directory, whoever brings and reads them"},

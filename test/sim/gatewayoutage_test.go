@@ -15,6 +15,7 @@ var abandonments = map[string]struct {
 	hangsUp bool
 }{
 	"the client hangs up during a short outage": {5 * time.Second, true},
+	"the close never arrives in a cut of 12 s":  {12 * time.Second, false},
 	"the connection outlasts a long outage":     {40 * time.Second, false},
 }
 

@@ -26,6 +26,9 @@ import (
 
 const bucket = "bucket"
 
+// noticeLoss is the time after which a gateway that is cut off has lost contact.
+const noticeLoss = 9 * time.Second
+
 func init() {
 	workloads["s3"] = startS3
 	// The first header starts a goroutine that never ends, and so must not be in a simulation.
@@ -145,24 +148,23 @@ func TestS3GatewayDropsAbandonedRequests(t *testing.T) {
 				if c.hangsUp {
 					patience = within(time.Second)
 				}
-				results := make(chan error, 2)
+				results := make(chan error, 3)
 				go func() { results <- send(patience, cut, "PUT", "replaced", "abandoned") }()
 				go func() { results <- send(patience, cut, "PUT", "created", "abandoned") }()
-				for range 2 {
-					if err := <-results; err == nil || !c.hangsUp && !errors.Is(err, errRetryLater) {
-						r.violated("a PUT at the gateway that is cut off returned %v", err)
+				go func() { results <- send(patience, cut, "DELETE", "deleted", "") }()
+				if !c.hangsUp {
+					time.Sleep(noticeLoss)
+					if _, err := cut.Do(within(10*time.Millisecond), s3client.Request{Method: "GET", Path: "/_health"}); !strings.Contains(fmt.Sprint(err), "503") {
+						r.violated("the health probe returned %v, want 503", err)
 					}
 				}
-				if err := send(within(time.Second), cut, "DELETE", "deleted", ""); err == nil {
-					r.violated("a DELETE passed the cut")
+				for range 3 {
+					if err := <-results; err == nil || !c.hangsUp && !errors.Is(err, errRetryLater) {
+						r.violated("a change at the gateway that is cut off returned %v", err)
+					}
 				}
 				if err := <-upload; err == nil || !c.hangsUp && !strings.Contains(err.Error(), "503") {
 					r.violated("the upload that had begun returned %v", err)
-				}
-				if !c.hangsUp {
-					if _, err := cut.Do(within(time.Second), s3client.Request{Method: "GET", Path: "/_health"}); !strings.Contains(fmt.Sprint(err), "503") {
-						r.violated("the health probe returned %v, want 503", err)
-					}
 				}
 				for _, name := range names {
 					r.must(send(within(callTimeout), other, "PUT", name, "new"))

@@ -7,26 +7,40 @@ import (
 	"github.com/claudefs/claudefs/internal/expiry"
 )
 
-// Conn is the context for the requests of one connection.
+// Conn is the context for the requests of one connection. By itself, it is that of a [Call].
 type Conn struct {
-	context.Context
+	context.Context // ends with open, and at a loss of contact
+
+	open    context.Context // ends with the connection
 	monitor *Monitor
 	period  *period // nil without a monitor
 	server  context.Context
-	cancel  context.CancelFunc
+	cancel  context.CancelFunc // of open
 	stops   []func() bool
 }
 
-type connKey struct{}
+type (
+	connKey    struct{}
+	requestKey struct{}
+)
+
+// request describes the request of a context.
+type request struct {
+	kind    Kind
+	arrived time.Time
+}
 
 // Accept returns the context of a new connection, which the caller ends. server ends when the
-// gateway closes. closeSocket is called in its own goroutine if the connection must be closed.
-func (m *Monitor) Accept(server context.Context, closeSocket func()) *Conn {
+// gateway closes. onStale is called in its own goroutine when the connection becomes stale. The
+// caller must then close it, as soon as its reads have finished.
+func (m *Monitor) Accept(server context.Context, onStale func()) *Conn {
 	c := &Conn{monitor: m, server: server}
-	c.Context, c.cancel = context.WithCancel(expiry.Enforce(server))
+	c.open, c.cancel = context.WithCancel(context.WithValue(expiry.Enforce(server), connKey{}, c))
+	c.Context = c.open
 	if m != nil {
-		c.period = m.current.Load()
-		c.stops = append(c.stops, context.AfterFunc(c.period.serving, c.cancel), context.AfterFunc(c.period.open, closeSocket))
+		serving, lose := context.WithCancel(c.open)
+		c.Context, c.period = serving, m.current.Load()
+		c.stops = append(c.stops, context.AfterFunc(c.period.serving, lose), context.AfterFunc(c.period.open, onStale))
 	}
 	return c
 }
@@ -39,23 +53,43 @@ func (c *Conn) End() {
 	}
 }
 
-// Value implements context.Context.
-func (c *Conn) Value(key any) any {
-	if key == (connKey{}) {
-		return c
+// For returns the context for a request that has just arrived.
+func (c *Conn) For(kind Kind) context.Context {
+	parent := c.open
+	if rules[kind][lost].cancels() {
+		parent = c.Context
 	}
-	return c.Context.Value(key)
+	return context.WithValue(parent, requestKey{}, request{kind, time.Now()})
 }
 
-// Check returns an error if the request of ctx is abandoned. A request must call it before it
-// starts, because a cached answer or a buffered write succeeds whatever its context is.
-func Check(ctx context.Context) error {
-	if c, ok := ctx.Value(connKey{}).(*Conn); ok && c.monitor != nil {
-		if c.monitor.Err() != nil || c.period.serving.Err() != nil {
-			return ErrLost
-		}
+// IsStale reports whether the connection has been open during a loss of contact that is over.
+func (c *Conn) IsStale() bool { return c.state() == stale }
+
+func (c *Conn) state() state {
+	if c.monitor == nil {
+		return inContact
 	}
-	return ctx.Err()
+	c.monitor.noticeSilence()
+	switch {
+	case c.period.serving.Err() == nil:
+		return inContact
+	case c.period.open.Err() == nil:
+		return lost
+	}
+	return stale
+}
+
+// awaitContact waits until the connection is stale or has ended. It returns false after a timeout.
+func (c *Conn) awaitContact(timeout time.Duration) bool {
+	timer := time.NewTimer(timeout)
+	defer timer.Stop()
+	select {
+	case <-c.period.open.Done():
+	case <-c.open.Done():
+	case <-timer.C:
+		return false
+	}
+	return true
 }
 
 // WithDeadline returns the context for a change whose request was complete at the given time.

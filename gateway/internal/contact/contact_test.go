@@ -14,13 +14,20 @@ import (
 )
 
 // fakeCluster has leases and a leader unless the test takes them away.
-type fakeCluster struct{ noLeases, noLeader atomic.Bool }
+type fakeCluster struct{ noLeases, noLeader, throttled atomic.Bool }
 
 func (c *fakeCluster) InContactFor() time.Duration {
 	if c.noLeases.Load() || c.noLeader.Load() {
 		return 0
 	}
 	return time.Second
+}
+
+func (c *fakeCluster) OpsLimit() uint64 {
+	if c.throttled.Load() {
+		return 10
+	}
+	return 0
 }
 
 func (c *fakeCluster) Statfs(ctx context.Context) (cfs.Statfs, error) {

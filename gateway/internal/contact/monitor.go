@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ctxtime"
+	"github.com/claudefs/claudefs/internal/ratelimit"
 )
 
 const (
@@ -29,6 +30,7 @@ var ErrLost = cfs.Errorf("", cfs.Unavailable, "the gateway cannot reach the clus
 // Cluster is the part of client.Client that a Monitor uses.
 type Cluster interface {
 	InContactFor() time.Duration
+	OpsLimit() uint64
 	Statfs(context.Context) (cfs.Statfs, error)
 }
 
@@ -52,10 +54,11 @@ type Monitor struct {
 type period struct {
 	serving, open context.Context // serving ends at the loss, and open when contact is back
 	lose, close   context.CancelFunc
+	admission     admission // An outage ends an overload, so each period starts without a limit.
 }
 
-func newPeriod() *period {
-	p := new(period)
+func (m *Monitor) newPeriod() *period {
+	p := &period{admission: admission{opsLimit: m.cluster.OpsLimit, log: m.log}}
 	p.open, p.close = context.WithCancel(context.Background())
 	p.serving, p.lose = context.WithCancel(p.open)
 	return p
@@ -66,7 +69,7 @@ func Start(c Cluster, log *slog.Logger) *Monitor {
 	ctx, stop := context.WithCancel(context.Background())
 	m := &Monitor{cluster: c, log: log, stop: stop}
 	m.heard.Store(new(time.Now()))
-	m.current.Store(newPeriod())
+	m.current.Store(m.newPeriod())
 	m.wg.Go(func() { ctxtime.Every(ctx, pollInterval, func(time.Time) { m.poll(ctx) }) })
 	return m
 }
@@ -77,21 +80,41 @@ func (m *Monitor) Close() {
 	m.wg.Wait()
 }
 
-// Err returns ErrLost while the gateway refuses requests, and otherwise nil.
+// Err returns ErrLost while the gateway has lost contact, and otherwise nil.
 func (m *Monitor) Err() error {
 	if m == nil {
 		return nil
 	}
-	// After a pause, a request may run before the next poll, so it has to read the clock itself.
+	m.noticeSilence()
+	if m.current.Load().serving.Err() != nil {
+		return ErrLost
+	}
+	return nil
+}
+
+// noticeSilence loses contact if the latest evidence is too old. After a pause, a request may run
+// before the next poll, so it has to read the clock itself.
+func (m *Monitor) noticeSilence() {
 	if m.isSilent(time.Now()) {
 		m.mu.Lock()
 		m.expireLocked(time.Now())
 		m.mu.Unlock()
 	}
-	if m.current.Load().serving.Err() != nil {
-		return ErrLost
+}
+
+// Probe returns an error if the gateway has lost contact, or if the leader does not answer before
+// ctx ends. It does not wait behind the gateway's requests.
+func (m *Monitor) Probe(ctx context.Context) error {
+	// Heartbeats have no queue to wait in, so they are the best evidence.
+	if err := m.Err(); err != nil || m.cluster.InContactFor() > 0 {
+		return err
 	}
-	return nil
+	return m.askLeader(ctx)
+}
+
+func (m *Monitor) askLeader(ctx context.Context) error {
+	_, err := m.cluster.Statfs(ratelimit.Exempt(ctx))
+	return err
 }
 
 // isSilent reports whether the latest evidence is too old. It also asks the wall clock, because the
@@ -118,7 +141,7 @@ func (m *Monitor) poll(ctx context.Context) {
 		m.noteEvidence(now)
 		return
 	}
-	_ = m.Err() // It notices the loss.
+	m.noticeSilence()
 
 	// A session has no leases while it replays its writes after an absence, which can take long on
 	// a slow link or in a full cluster. The leader still answers it.
@@ -130,7 +153,7 @@ func (m *Monitor) poll(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, MaxSilence)
 		defer cancel()
 		sent := time.Now() // The reply may have waited in a socket during a pause.
-		if _, err := m.cluster.Statfs(ctx); err == nil {
+		if m.askLeader(ctx) == nil {
 			m.noteEvidence(sent)
 		}
 	})
@@ -151,7 +174,7 @@ func (m *Monitor) noteEvidence(t time.Time) {
 		m.resumeAt = now.Add(resumeDelay)
 	case !now.Before(m.resumeAt):
 		m.resumeAt = time.Time{}
-		m.current.Store(newPeriod())
+		m.current.Store(m.newPeriod())
 		p.close()
 		m.log.Info("the gateway is in contact with the cluster again; closing its old connections")
 	}

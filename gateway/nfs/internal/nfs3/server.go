@@ -143,8 +143,10 @@ func (s *Server) execute(ctx context.Context, c *rpc.Call, p *procedure) (final 
 	}
 	r.ctx = r.protocol.Begin(ctx, c.Proc)
 	r.reply.Uint32(uint32(nfsstat.OK))
-	err := contact.Check(ctx)
-	if err == nil {
+	var err error
+	if p.replay == once { // These are the changes of metadata.
+		err = contact.Step(ctx, func(context.Context) error { return p.run(r) })
+	} else if err = contact.Check(ctx); err == nil {
 		err = p.run(r)
 	}
 	switch {

@@ -108,7 +108,7 @@ func (c *compound) step(ctx context.Context) nfsstat.Status {
 		st = c.status(contact.Check(ctx))
 	}
 	if st == nfsstat.OK {
-		st = op.run(c, observed)
+		st = c.execute(observed, op)
 	}
 	c.changed = c.changed || st == nfsstat.OK && op.flags&changes != 0
 	if c.session != nil && (st == nfsstat.OK || c.keepResults) {
@@ -128,6 +128,31 @@ func (c *compound) step(ctx context.Context) nfsstat.Status {
 	}
 	observed.End(st.String(), c.cause)
 	return st
+}
+
+// execute runs an operation. An overloaded gateway may refuse a change of metadata with ErrDelay.
+func (c *compound) execute(ctx context.Context, op operation) (st nfsstat.Status) {
+	isStep := op.flags&metadata != 0 || op.flags&mayCreate != 0 && opensWithCreate(*c.args)
+	if !isStep {
+		return op.run(c, ctx)
+	}
+	err := contact.Step(ctx, func(context.Context) error {
+		if st = op.run(c, ctx); st != nfsstat.OK {
+			return st
+		}
+		return nil
+	})
+	if st == nfsstat.OK { // It has succeeded, or has not run.
+		return c.status(err)
+	}
+	return st
+}
+
+// opensWithCreate reports whether the arguments of an OPEN ask to create the file.
+func opensWithCreate(args xdr.Reader) bool {
+	args.Fixed(4 + 4 + 4 + 8) // the sequence number, the access, the deny mode and the client
+	args.Opaque(proto.MaxOpaque)
+	return args.Bool()
 }
 
 // isAbandonable reports whether an operation fails with ErrDelay if its request is abandoned.

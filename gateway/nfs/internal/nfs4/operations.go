@@ -22,6 +22,8 @@ const (
 	sessionless opFlags = 1 << iota // It may be sent alone, without SEQUENCE.
 	needsHandle                     // It acts on the current file handle.
 	changes                         // It must not be executed twice.
+	metadata                        // It is a step in the sense of package contact.
+	mayCreate                       // It is such a step if it creates a file.
 )
 
 // illegalOp is the index that stands for all undefined operation numbers.
@@ -41,19 +43,19 @@ var operations = [...]operation{
 	proto.OpAccess:             {"access", (*compound).access, needsHandle},
 	proto.OpClose:              {"close", (*compound).close, needsHandle | changes},
 	proto.OpCommit:             {"commit", (*compound).commit, needsHandle},
-	proto.OpCreate:             {"create", (*compound).create, needsHandle | changes},
+	proto.OpCreate:             {"create", (*compound).create, needsHandle | changes | metadata},
 	proto.OpDelegPurge:         {name: "delegpurge"},
 	proto.OpDelegReturn:        {name: "delegreturn"},
 	proto.OpGetAttr:            {"getattr", (*compound).getAttr, needsHandle},
 	proto.OpGetFH:              {"getfh", (*compound).getFH, needsHandle},
-	proto.OpLink:               {"link", (*compound).link, needsHandle | changes},
+	proto.OpLink:               {"link", (*compound).link, needsHandle | changes | metadata},
 	proto.OpLock:               {"lock", (*compound).lock, needsHandle | changes},
 	proto.OpLockT:              {"lockt", (*compound).lockTest, needsHandle},
 	proto.OpLockU:              {"locku", (*compound).unlock, needsHandle | changes},
 	proto.OpLookup:             {"lookup", (*compound).lookup, needsHandle},
 	proto.OpLookupP:            {"lookupp", (*compound).lookupParent, needsHandle},
 	proto.OpNVerify:            {"nverify", (*compound).verifyChanged, needsHandle},
-	proto.OpOpen:               {"open", (*compound).open, needsHandle | changes},
+	proto.OpOpen:               {"open", (*compound).open, needsHandle | changes | mayCreate},
 	proto.OpOpenAttr:           {name: "openattr"},
 	proto.OpOpenConfirm:        {name: "open_confirm"},
 	proto.OpOpenDowngrade:      {"open_downgrade", (*compound).openDowngrade, needsHandle | changes},
@@ -63,13 +65,13 @@ var operations = [...]operation{
 	proto.OpRead:               {"read", (*compound).read, needsHandle},
 	proto.OpReadDir:            {"readdir", (*compound).readDir, needsHandle},
 	proto.OpReadLink:           {"readlink", (*compound).readLink, needsHandle},
-	proto.OpRemove:             {"remove", (*compound).remove, needsHandle | changes},
-	proto.OpRename:             {"rename", (*compound).rename, needsHandle | changes},
+	proto.OpRemove:             {"remove", (*compound).remove, needsHandle | changes | metadata},
+	proto.OpRename:             {"rename", (*compound).rename, needsHandle | changes | metadata},
 	proto.OpRenew:              {name: "renew"},
 	proto.OpRestoreFH:          {"restorefh", (*compound).restoreFH, 0},
 	proto.OpSaveFH:             {"savefh", (*compound).saveFH, needsHandle},
 	proto.OpSecInfo:            {"secinfo", (*compound).secInfo, needsHandle},
-	proto.OpSetAttr:            {"setattr", (*compound).setAttr, needsHandle | changes},
+	proto.OpSetAttr:            {"setattr", (*compound).setAttr, needsHandle | changes | metadata},
 	proto.OpSetClientID:        {name: "setclientid"},
 	proto.OpSetClientIDConfirm: {name: "setclientid_confirm"},
 	proto.OpVerify:             {"verify", (*compound).verify, needsHandle},
@@ -109,7 +111,7 @@ var operations = [...]operation{
 	proto.OpWriteSame:     {name: "write_same"},
 	proto.OpClone:         {name: "clone"},
 	proto.OpGetXattr:      {"getxattr", (*compound).getXattr, needsHandle},
-	proto.OpSetXattr:      {"setxattr", (*compound).setXattr, needsHandle | changes},
+	proto.OpSetXattr:      {"setxattr", (*compound).setXattr, needsHandle | changes | metadata},
 	proto.OpListXattrs:    {"listxattrs", (*compound).listXattrs, needsHandle},
-	proto.OpRemoveXattr:   {"removexattr", (*compound).removeXattr, needsHandle | changes},
+	proto.OpRemoveXattr:   {"removexattr", (*compound).removeXattr, needsHandle | changes | metadata},
 }

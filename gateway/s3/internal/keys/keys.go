@@ -1,6 +1,6 @@
 // Package keys gives versitygw the access keys that a cluster stores.
 //
-//	store := keys.New(ctx, client, log)
+//	store := keys.New(ctx, client, time.Minute, log)
 //	api, err := s3api.New(backend, root, region, store, ...)
 //	...
 //	key, err := store.Get(account.Access) // The signature has been verified.
@@ -32,16 +32,20 @@ const (
 	TTL = 2 * time.Second
 	// maxCached bounds the cache.
 	maxCached = 4096
-	// lookupTimeout bounds a lookup. It outlasts the election of a leader.
-	lookupTimeout = 20 * time.Second
 )
 
 // Store is a cache of access keys. It implements auth.IAMService and auth.PolicyEvaluator.
 type Store struct {
 	// IAMServiceSingle refuses to manage accounts, which is done with "cfs admin s3key".
 	auth.IAMServiceSingle
+	*cache
+	patience time.Duration // how long Get waits for the cluster
+}
 
+// cache is the state that Stores share.
+type cache struct {
 	ctx      context.Context
+	timeout  time.Duration // of a lookup
 	client   *client.Client
 	log      *slog.Logger
 	warnings rate.Sometimes
@@ -62,9 +66,21 @@ var (
 	_ auth.PolicyEvaluator   = (*Store)(nil)
 )
 
-// New returns a Store whose lookups end with ctx.
-func New(ctx context.Context, c *client.Client, log *slog.Logger) *Store {
-	return &Store{ctx: ctx, client: c, log: log, warnings: rate.Sometimes{Interval: time.Second}, cached: map[string]entry{}}
+var errUnavailable = s3err.APIError{
+	Code: "ServiceUnavailable", HTTPStatusCode: http.StatusServiceUnavailable,
+	Description: "The gateway cannot look up the access key in the cluster.",
+}
+
+// New returns a Store whose lookups end with ctx, and fail after patience.
+func New(ctx context.Context, c *client.Client, patience time.Duration, log *slog.Logger) *Store {
+	return &Store{patience: patience, cache: &cache{
+		ctx: ctx, timeout: patience, client: c, log: log, warnings: rate.Sometimes{Interval: time.Second}, cached: map[string]entry{},
+	}}
+}
+
+// WithPatience returns a Store that shares the keys and lookups of s, but gives up sooner.
+func (s *Store) WithPatience(patience time.Duration) *Store {
+	return &Store{cache: s.cache, patience: patience}
 }
 
 // Get returns the key with an ID. The error is auth.ErrNoSuchUser or an S3 error.
@@ -76,12 +92,18 @@ func (s *Store) Get(id string) (cfs.AccessKey, error) {
 		return e.key, nil
 	}
 	id = strings.Clone(id) // It points into the request's buffer.
-	key, err, _ := s.lookups.Do(id, func() (any, error) { return s.fetch(id) })
-	return key.(cfs.AccessKey), err
+	timer := time.NewTimer(s.patience)
+	defer timer.Stop()
+	select {
+	case r := <-s.lookups.DoChan(id, func() (any, error) { return s.fetch(id) }):
+		return r.Val.(cfs.AccessKey), r.Err
+	case <-timer.C:
+		return cfs.AccessKey{}, errUnavailable
+	}
 }
 
-func (s *Store) fetch(id string) (cfs.AccessKey, error) {
-	ctx, cancel := context.WithTimeout(s.ctx, lookupTimeout)
+func (s *cache) fetch(id string) (cfs.AccessKey, error) {
+	ctx, cancel := context.WithTimeout(s.ctx, s.timeout)
 	defer cancel()
 	expires := time.Now().Add(TTL)
 	key, err := s.client.AccessKey(ctx, id)
@@ -93,10 +115,7 @@ func (s *Store) fetch(id string) (cfs.AccessKey, error) {
 		return key, auth.ErrNoSuchUser
 	case err != nil:
 		s.warnings.Do(func() { s.log.Warn("cannot look up an access key", "err", err) })
-		return key, s3err.APIError{
-			Code: "ServiceUnavailable", HTTPStatusCode: http.StatusServiceUnavailable,
-			Description: "The gateway cannot look up the access key in the cluster.",
-		}
+		return key, errUnavailable
 	case len(s.cached) == maxCached:
 		clear(s.cached)
 	}

@@ -86,7 +86,7 @@ func (r *fileReader) Read(p []byte) (int, error) {
 
 // hashFile reads a file for its ETag and checksums.
 func (s *Store) hashFile(ctx context.Context, f *vfs.File, sizeBytes int64, h *hasher) error {
-	return s.pump(&fileReader{ctx: ctx, file: f}, sizeBytes, h, func([]byte, uint64) error { return nil })
+	return s.pump(ctx, &fileReader{ctx: ctx, file: f}, sizeBytes, h, func([]byte, uint64) error { return nil })
 }
 
 // CopyObject copies an object by reference. It reads the data only if the request asks for a

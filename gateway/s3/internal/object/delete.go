@@ -19,6 +19,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
+	"github.com/claudefs/claudefs/internal/expiry"
 )
 
 // maxConcurrentDeletes bounds the keys of one request that are being deleted. Concurrent commands
@@ -46,7 +47,8 @@ func (s *Store) DeleteObject(ctx context.Context, in *s3.DeleteObjectInput) (*s3
 	return &s3.DeleteObjectOutput{}, nil
 }
 
-// DeleteObjects deletes up to 1,000 objects and reports the outcome for each.
+// DeleteObjects deletes up to 1,000 objects and reports the outcome for each. Clients do not retry
+// the keys of a successful response, so the whole request fails if the gateway refuses a key.
 func (s *Store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (out s3response.DeleteResult, err error) {
 	b, err := s.openBucket(ctx, in.Bucket, nil)
 	if err != nil {
@@ -57,22 +59,40 @@ func (s *Store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (o
 		return out, keyspace.BadRequest("MalformedXML", "One request can delete at most %d objects.", maxPage)
 	}
 	paths, errs := make([]*keyspace.Path, len(objects)), make([]error, len(objects))
-	var g errgroup.Group
+	g, refused := errgroup.WithContext(ctx)
 	g.SetLimit(maxConcurrentDeletes)
 	for i, o := range objects {
 		g.Go(func() error {
+			if refused.Err() != nil {
+				return context.Cause(refused)
+			}
 			if errs[i] = checkVersion(o.VersionId); errs[i] == nil {
-				errs[i] = commit(ctx, func(ctx context.Context) (err error) {
+				errs[i] = runStep(ctx, func(ctx context.Context) (err error) {
 					paths[i], err = remove(ctx, b, aws.ToString(o.Key), deleteConditions{
 						IfMatch: o.ETag, IfMatchLastModTime: o.LastModifiedTime, IfMatchSize: o.Size,
 					})
 					return err
 				})
 			}
-			return nil
+			if errs[i] == nil {
+				return nil
+			}
+			paths[i] = nil
+			if errors.Is(errs[i], contact.ErrOverloaded) {
+				return errs[i]
+			}
+			return contact.Check(ctx)
 		})
 	}
-	if err := g.Wait(); err != nil {
+	err = g.Wait()
+	prune := func(ctx context.Context) { s.warn("prune directories", pruneAll(ctx, paths)) }
+	if errors.Is(contact.Check(ctx), contact.ErrLost) {
+		// Pruning waits for the cluster, and would hold up the refusal for the whole outage.
+		s.purges.Go(func() { prune(expiry.Enforce(s.background)) })
+	} else {
+		prune(contact.Detach(ctx))
+	}
+	if err != nil {
 		return out, err
 	}
 	for i, o := range objects {
@@ -82,12 +102,10 @@ func (s *Store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (o
 				s.cfg.Logger.Error("S3 delete failed", "bucket", b.Name, "key", aws.ToString(o.Key), "err", errs[i])
 			}
 			out.Error = append(out.Error, s3err.ObjectDeleteError(o.Key, o.VersionId, response))
-			paths[i] = nil
 			continue
 		}
 		out.Deleted = append(out.Deleted, types.DeletedObject{Key: o.Key, VersionId: o.VersionId})
 	}
-	s.warn("prune directories", pruneAll(contact.Detach(ctx), paths))
 	return out, nil
 }
 

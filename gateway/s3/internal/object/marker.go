@@ -3,10 +3,8 @@ package object
 import (
 	"context"
 	"maps"
-	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
 )
 
@@ -15,8 +13,15 @@ func (s *Store) publishMarker(ctx context.Context, d destination, digest keyspac
 	if err := keyspace.CheckNewKey(d.key); err != nil {
 		return attr, err
 	}
-	ctx, cancel := contact.WithDeadline(ctx, time.Now())
-	defer cancel()
+	err = runStep(ctx, func(ctx context.Context) (err error) {
+		attr, err = s.linkMarker(ctx, d, digest, m)
+		return err
+	})
+	return attr, err
+}
+
+// linkMarker is the step of publishMarker.
+func (s *Store) linkMarker(ctx context.Context, d destination, digest keyspace.Digest, m keyspace.Metadata) (attr cfs.Attr, err error) {
 	b := d.bucket
 	err = retry(ctx, b, func() error {
 		var flags uint32

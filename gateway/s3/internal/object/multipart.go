@@ -214,7 +214,7 @@ func (s *Store) writePart(ctx context.Context, b *keyspace.Bucket, u *uploads.Up
 	if err != nil {
 		return part, err
 	}
-	err = commit(ctx, func(ctx context.Context) (err error) {
+	err = runStep(ctx, func(ctx context.Context) (err error) {
 		part, err = u.PublishPart(ctx, f, number, digest)
 		return err
 	})

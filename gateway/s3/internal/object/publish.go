@@ -154,7 +154,7 @@ func (s *Store) publish(ctx context.Context, d destination, f *draft, digest *ke
 	if err := f.Sync(ctx); err != nil {
 		return err
 	}
-	return commit(ctx, func(ctx context.Context) error {
+	return runStep(ctx, func(ctx context.Context) error {
 		return s.link(ctx, d, f, digest, m, func(path *keyspace.Path, opts vfs.PublishOptions, p *vfs.Permissions) error {
 			return f.PublishAs(ctx, d.bucket.Cred, path.Dir(), path.Name, opts, p)
 		})

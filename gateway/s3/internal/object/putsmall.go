@@ -25,12 +25,19 @@ func (s *Store) putSmall(ctx context.Context, d destination, p payload, m keyspa
 		return keyspace.Digest{}, err
 	}
 	digest := h.digest(p.checksum.Algorithm)
-	err = commit(ctx, func(ctx context.Context) error {
-		return s.link(ctx, d, new(draft), &digest, m, func(path *keyspace.Path, opts vfs.PublishOptions, p *vfs.Permissions) error {
+	var needsFile bool
+	err = runStep(ctx, func(ctx context.Context) error {
+		err := s.link(ctx, d, new(draft), &digest, m, func(path *keyspace.Path, opts vfs.PublishOptions, p *vfs.Permissions) error {
 			return d.bucket.FS.PublishData(ctx, d.bucket.Cred, path.Dir(), path.Name, d.mode(), data.Bytes(), opts, p)
 		})
+		if kind := cfs.KindOf(err); kind == cfs.Unsupported || kind == cfs.QuotaExceeded {
+			// The data may have missed the deadline on a slow link, which must not count as overload.
+			needsFile = true
+			return nil
+		}
+		return err
 	})
-	if kind := cfs.KindOf(err); kind != cfs.Unsupported && kind != cfs.QuotaExceeded {
+	if !needsFile {
 		return digest, err
 	}
 	f, err := d.createFile(ctx, digest.SizeBytes)

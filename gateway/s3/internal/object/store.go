@@ -126,15 +126,12 @@ func retry(ctx context.Context, b *keyspace.Bucket, attempt func() error) error 
 	}
 }
 
-// commit runs the step that makes a change visible, unless its request is abandoned. The deadline
-// starts only now, so that storing the data may take any time while the client is connected.
-func commit(ctx context.Context, step func(context.Context) error) error {
+// runStep runs the step that makes a change visible, as [contact.Step] does. The deadline starts
+// only now, so that storing the data may take any time while the client is connected.
+func runStep(ctx context.Context, step func(context.Context) error) error {
 	ctx, cancel := contact.WithDeadline(ctx, time.Now())
 	defer cancel()
-	if err := contact.Check(ctx); err != nil {
-		return err
-	}
-	return step(ctx)
+	return contact.Step(ctx, step)
 }
 
 // warn logs the failure of a cleanup step, which does not change the outcome of its request.
@@ -147,7 +144,7 @@ func (s *Store) warn(step string, err error) {
 // closeFile closes a file that was only read, has been published, or is being discarded.
 func (s *Store) closeFile(ctx context.Context, f *vfs.File) {
 	// A file with dirty data cannot be closed without the cluster, and the client is waiting to be
-	// told to retry. No request starts meanwhile, so these goroutines do not pile up.
+	// told to retry. No change starts meanwhile, so these goroutines do not pile up.
 	if errors.Is(contact.Check(ctx), contact.ErrLost) {
 		s.purges.Go(func() { s.warn("close file", f.Close(s.background)) })
 		return

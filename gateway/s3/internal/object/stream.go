@@ -14,6 +14,7 @@ import (
 	"github.com/versity/versitygw/s3api/utils"
 	"github.com/versity/versitygw/s3err"
 
+	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/s3/internal/checksum"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
 	"github.com/claudefs/claudefs/vfs"
@@ -113,7 +114,8 @@ func (h *hasher) digest(a checksum.Algorithm) keyspace.Digest {
 
 // pump reads r to its end and passes the data to h and then to consume. With two buffers, one piece
 // is hashed while it is consumed and the next one is read. expectedBytes only selects the buffers.
-func (s *Store) pump(r io.Reader, expectedBytes int64, h *hasher, consume func(p []byte, off uint64) error) error {
+func (s *Store) pump(ctx context.Context, r io.Reader, expectedBytes int64, h *hasher, consume func(p []byte, off uint64) error) error {
+	contact.EndStep(ctx) // A transfer does not count towards the admission of changes.
 	var buffers [2]*[]byte
 	defer func() {
 		h.wait()
@@ -177,7 +179,7 @@ func (s *Store) writeTo(ctx context.Context, dst *vfs.File, data []byte, off uin
 
 // receiveInto is receive for any destination.
 func (s *Store) receiveInto(ctx context.Context, p payload, h *hasher, write func(data []byte, off uint64) error) error {
-	err := s.pump(p.body, p.sizeBytes, h, func(data []byte, off uint64) error {
+	err := s.pump(ctx, p.body, p.sizeBytes, h, func(data []byte, off uint64) error {
 		if int64(off)+int64(len(data)) > p.sizeBytes {
 			return s3err.GetAPIError(s3err.ErrContentLengthMismatch)
 		}

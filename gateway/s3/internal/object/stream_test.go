@@ -14,7 +14,7 @@ func TestUploadMemoryDoesNotGrowWithSize(t *testing.T) {
 	var before, after runtime.MemStats
 	var consumed uint64
 	runtime.ReadMemStats(&before)
-	err := New(Config{LargeBufferBytes: size}).pump(io.LimitReader(rand.NewChaCha8([32]byte{}), size), size, newHasher(checksum.Default), func(p []byte, off uint64) error {
+	err := New(Config{LargeBufferBytes: size}).pump(t.Context(), io.LimitReader(rand.NewChaCha8([32]byte{}), size), size, newHasher(checksum.Default), func(p []byte, off uint64) error {
 		consumed = off + uint64(len(p))
 		return nil
 	})

@@ -18,6 +18,8 @@ const (
 	maxConnections = 8192
 	// lingerTimeout bounds how long a connection discards a rejected body before it closes.
 	lingerTimeout = 2 * time.Second
+	// stallParts is the number of timeouts in a row after which a write has stalled.
+	stallParts = 4
 	// acceptRetryInterval is the pause after a failed accept.
 	acceptRetryInterval = time.Second
 )
@@ -61,7 +63,7 @@ func (l *listener) add(c *conn) bool {
 	if len(l.conns) == maxConnections {
 		return false
 	}
-	c.requests = l.contact.Accept(l.ctx, func() { _ = c.Conn.Close() }) // It may be closed already.
+	c.requests = l.contact.Accept(l.ctx, c.closeIfIdle)
 	l.conns[c] = struct{}{}
 	l.open.Add(1)
 	return true
@@ -84,7 +86,10 @@ type conn struct {
 	// Owned by the goroutine that serves the connection.
 	watch    hangUpWatch
 	lastRead time.Time
+	answered bool // The handler has returned, and no part of the next request has been read.
 
+	// idle is set while Read waits for the next request, after a response has been sent.
+	idle atomic.Bool
 	// hasDeadline is set while a caller's read deadline replaces the stall timeout.
 	hasDeadline atomic.Bool
 	// linger is set if the client may still be sending a body that will not be read.
@@ -94,12 +99,20 @@ type conn struct {
 
 // Read implements net.Conn.
 func (c *conn) Read(p []byte) (int, error) {
-	defer func() { c.lastRead = time.Now() }()
+	defer func() { c.lastRead, c.answered = time.Now(), false }()
 	c.watch.stop(c)
 	if len(c.watch.ahead) > 0 {
 		n := copy(p, c.watch.ahead)
 		c.watch.ahead = c.watch.ahead[n:]
 		return n, nil
+	}
+	if c.answered {
+		// Set idle first: if the connection becomes stale after the check, closeIfIdle sees it.
+		c.idle.Store(true)
+		defer c.idle.Store(false)
+		if c.requests.IsStale() {
+			return 0, io.EOF
+		}
 	}
 	if !c.hasDeadline.Load() {
 		_ = c.Conn.SetReadDeadline(time.Now().Add(c.listener.stallTimeout)) // Read fails too.
@@ -107,13 +120,27 @@ func (c *conn) Read(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
+// closeIfIdle is called when the connection becomes stale. In its client's pool, it would
+// cost the next change an attempt. A busy connection is closed after its response.
+func (c *conn) closeIfIdle() {
+	if c.idle.Load() {
+		_ = c.Conn.Close() // It may be closed already.
+	}
+}
+
 // Write implements net.Conn.
 func (c *conn) Write(p []byte) (written int, _ error) {
-	for {
-		_ = c.Conn.SetWriteDeadline(time.Now().Add(c.listener.stallTimeout)) // Write fails too.
+	// The timeout passes in parts, so a pause of the gateway uses up only one of them.
+	part := c.listener.stallTimeout / stallParts
+	for stalls := 0; ; {
+		_ = c.Conn.SetWriteDeadline(time.Now().Add(part)) // Write fails too.
 		n, err := c.Conn.Write(p[written:])
 		written += n
-		if timeout, ok := err.(net.Error); n == 0 || !ok || !timeout.Timeout() {
+		stalls++
+		if n > 0 {
+			stalls = 0
+		}
+		if timeout, ok := err.(net.Error); stalls == stallParts || !ok || !timeout.Timeout() {
 			return written, err
 		}
 	}

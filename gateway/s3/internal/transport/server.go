@@ -35,7 +35,7 @@ type Config struct {
 	Domain string
 	// StallTimeout bounds the arrival of a request's headers, and every pause in a body.
 	StallTimeout time.Duration
-	// Context is the parent of the requests' contexts, and Contact, if set, ends them.
+	// Context is the parent of the requests' contexts, and Contact, if set, applies its rules.
 	Context context.Context
 	Contact *contact.Monitor
 	Logger  *slog.Logger
@@ -81,17 +81,20 @@ func Serve(l net.Listener, cfg Config) *Server {
 
 func (s *Server) handle(rc *fasthttp.RequestCtx) {
 	_ = rc.Conn().SetReadDeadline(time.Time{}) // The deadline was for the headers.
+	c := connOf(rc)
+	c.answered = false // A pipelined request needs no Read before its body.
 	b, err := openBody(rc, s.cfg.Domain)
 	if err != nil {
 		reject(rc, err)
 		return
 	}
 	s.cfg.Handler(rc)
-	c := connOf(rc)
 	c.watch.stop(c)
-	if !b.finish(rc) {
+	// A stale connection would refuse the client's retry too.
+	if !b.finish(rc) || c.requests.IsStale() {
 		closeAfterResponse(rc)
 	}
+	c.answered = true
 }
 
 // rejectMalformed responds to a request that could not be read.

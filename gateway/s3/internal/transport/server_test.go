@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"os"
 	"strings"
 	"sync"
 	"syscall"
@@ -143,4 +144,27 @@ func TestWatchKeepsPipelinedRequestsAndNoticesHangUp(t *testing.T) {
 	request("/last")
 	must(t, c.(*net.TCPConn).CloseWrite())
 	wantBody(t, responses, "/last")
+}
+
+// pausedSocket is the socket of a gateway that is paused past the deadline of its first write.
+type pausedSocket struct {
+	net.Conn
+	resumed bool
+}
+
+func (s *pausedSocket) SetWriteDeadline(time.Time) error { return nil }
+
+func (s *pausedSocket) Write(p []byte) (int, error) {
+	if !s.resumed {
+		s.resumed = true
+		return 0, os.ErrDeadlineExceeded
+	}
+	return len(p), nil
+}
+
+func TestPauseIsNotAStallOfTheClient(t *testing.T) {
+	c := &conn{Conn: new(pausedSocket), listener: &listener{stallTimeout: time.Minute}}
+	if n, err := c.Write([]byte("data")); n != 4 || err != nil {
+		t.Errorf("Write = %d, %v", n, err)
+	}
 }
