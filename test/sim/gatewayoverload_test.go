@@ -135,7 +135,7 @@ func TestNFSGatewayUnderOverload(t *testing.T) {
 			dirs[i] = made.Handle
 			r.t.Cleanup(func() { _ = conns[i].Close() })
 		})
-		r.sites[0].limitGateway(admin.RateLimit{Ops: overloadOps})
+		r.sites[0].limitGateway(admin.RateLimit{Ops: overloadOps / 2}) // A MKDIR has few operations.
 		r.wantUsefulWork(200, func(i, attempt int) error {
 			return errorOf(conns[i].Mkdir(within(callTimeout), dirs[i], fmt.Sprint(attempt), nfsclient.Mode(0o755)))
 		}, func(err error) bool { return errors.Is(err, nfsclient.ErrJukebox) })

@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"crypto/md5"
@@ -11,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -45,6 +47,21 @@ func newS3Gateway(r *run, g gateway) s3Gateway {
 func (s s3Store) putObject(name string, data []byte) error {
 	_, _, err := s.send(within(settleTimeout), "PUT", name, nil, data)
 	return err
+}
+
+// putSlowly uploads an object at a steady rate.
+func (s s3Store) putSlowly(name string, seconds, bytesPerSecond int) error {
+	body, sender := io.Pipe()
+	go func() {
+		defer sender.Close()
+		for range seconds {
+			time.Sleep(time.Second)
+			_, _ = sender.Write(make([]byte, bytesPerSecond)) // Do reports a failure.
+		}
+	}()
+	return errorOf(s.Do(within(settleTimeout), s3client.Request{
+		Method: "PUT", Path: "/" + bucket + "/" + name, Body: body, Size: int64(seconds * bytesPerSecond),
+	}))
 }
 
 // deleteObjects returns the response to a DeleteObjects request.
@@ -110,21 +127,13 @@ func TestS3GatewayUnderOverload(t *testing.T) {
 				var others sync.WaitGroup
 				defer others.Wait()
 
-				// This upload has begun, and its transfer takes longer than any deadline.
-				body, sender := io.Pipe()
+				// These uploads have begun, and their transfers take longer than any deadline.
 				const seconds = 25
-				others.Go(func() {
-					if _, err := g.Do(within(settleTimeout), s3client.Request{Method: "PUT", Path: "/" + bucket + "/long", Body: body, Size: seconds << 16}); err != nil {
-						r.violated("the long upload failed: %v", err)
-					}
-				})
-				others.Go(func() {
-					defer sender.Close()
-					for range seconds {
-						_, _ = sender.Write(make([]byte, 1<<16)) // Do reports a failure.
-						time.Sleep(time.Second)
-					}
-				})
+				others.Go(func() { r.must(g.putSlowly("large", seconds, 64<<10)) })
+				for i := range 30 {
+					others.Go(func() { r.must(g.putSlowly(fmt.Sprint("slow-", i), seconds, 16<<10)) })
+					time.Sleep(200 * time.Millisecond)
+				}
 				time.Sleep(time.Second)
 				others.Go(func() {
 					for i := range seconds {
@@ -262,10 +271,14 @@ func TestS3GatewayReadsWaitThroughOutage(t *testing.T) {
 						}
 					})
 				}
+				time.Sleep(outage) // The cluster is back, and the download is still running.
+				if idle.open.Load() != 0 {
+					r.violated("an idle connection has outlasted the outage")
+				}
 				reads.Wait()
-				time.Sleep(5 * time.Second)
-				if loader.open.Load() != 0 || idle.open.Load() != 0 {
-					r.violated("the loader has %d old connections, and the idle client %d", loader.open.Load(), idle.open.Load())
+				time.Sleep(time.Second)
+				if loader.open.Load() != 0 {
+					r.violated("the connection of the download is still open")
 				}
 			})
 		})
@@ -282,6 +295,9 @@ func TestS3GatewayDelaysRefusals(t *testing.T) {
 				r.must(g.putObject("key", []byte("old")))
 				returned := time.Now().Add(outage)
 				time.AfterFunc(outage, r.world.Isolate(g.machine))
+				silent, err := g.user.Dial(within(callTimeout), gatewayAddr)
+				r.must(err)
+				defer silent.Close()
 				time.Sleep(delay)
 				for attempt := range 3 {
 					start, err := time.Now(), g.putObject("key", []byte("refused"))
@@ -297,6 +313,14 @@ func TestS3GatewayDelaysRefusals(t *testing.T) {
 					r.violated("the object has %q (%v) after refused changes", data, err)
 				}
 				r.must(g.putObject("key", []byte("new")))
+
+				// The gateway cannot know how long a request has been on its way over an old connection.
+				r.must(errorOf(fmt.Fprintf(silent, "DELETE /%s/key HTTP/1.1\r\nHost: gateway\r\n\r\n", bucket)))
+				response, err := http.ReadResponse(bufio.NewReader(silent), nil)
+				r.must(err)
+				if response.StatusCode != http.StatusServiceUnavailable || !response.Close {
+					r.violated("a change on an old connection got %s; last response: %v", response.Status, response.Close)
+				}
 			})
 		})
 	}

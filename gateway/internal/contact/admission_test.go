@@ -114,6 +114,49 @@ func TestLimitRisesOnAHealthyCluster(t *testing.T) {
 	})
 }
 
+func TestLongStepDoesNotFreezeTheLimit(t *testing.T) {
+	withMonitor(t, func(t *testing.T, _ *fakeCluster, m *Monitor) {
+		conn := accept(t, m)
+		var wg sync.WaitGroup
+		wg.Go(func() { _ = Step(conn, taking(time.Hour)) })
+		_ = runStep(conn, taking(time.Hour))
+		start := time.Now()
+		for range 200 {
+			wg.Go(func() {
+				for time.Since(start) < time.Minute {
+					if err := runStep(conn, taking(time.Second)); err != nil && time.Since(start) > 30*time.Second {
+						t.Error(err)
+						return
+					}
+				}
+			})
+		}
+		wg.Wait()
+	})
+}
+
+// The steps of a burst fail one by one, and their clients retry at once.
+func TestFailingBurstIsNotReplaced(t *testing.T) {
+	withMonitor(t, func(t *testing.T, _ *fakeCluster, m *Monitor) {
+		conn := accept(t, m)
+		var admitted atomic.Int32
+		var wg sync.WaitGroup
+		for range 400 {
+			wg.Go(func() {
+				_ = runStep(conn, taking(time.Hour))
+				if !errors.Is(runStep(conn, taking(time.Hour)), ErrOverloaded) {
+					admitted.Add(1)
+				}
+			})
+			time.Sleep(time.Millisecond)
+		}
+		wg.Wait()
+		if admitted.Load() != minLimit {
+			t.Errorf("%d retries were admitted, want %d", admitted.Load(), minLimit)
+		}
+	})
+}
+
 func TestOverloadStillFinishesSteps(t *testing.T) {
 	// The first steps all miss their deadline, and their last operations stay in the leader's queue.
 	const onset, measured = 45 * time.Second, 5 * time.Minute
