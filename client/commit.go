@@ -187,7 +187,7 @@ func (w *commit) finish(res []cfs.Result, err error) {
 		res, err = w.examine(err)
 	}
 	n.mu.Lock()
-	reply := dirty.Reply{Err: err, Size: n.attr.Size, Lease: n.state.Lease().Session}
+	reply := dirty.Reply{Err: err, Size: n.attr.Size}
 	if err == nil {
 		n.dropExtentsLocked()
 		if w.plan.IsLeased() {

@@ -103,7 +103,7 @@ func TestRetriedMtimeDoesNotUndoWrite(t *testing.T) {
 		if writesMeanwhile {
 			write(&f, inSession, "y", 1, 30)
 		}
-		f.Finish(new(recorder), c, Reply{Err: cfs.StaleEpoch, Lease: 1})
+		f.Finish(new(recorder), c, Reply{Err: cfs.StaleEpoch})
 		if mask := f.AttrMask(); (mask&cfs.SetMtime == 0) != writesMeanwhile || mask&cfs.SetMode == 0 {
 			t.Errorf("write meanwhile %v: the pending mask is %#x", writesMeanwhile, mask)
 		}
@@ -124,7 +124,7 @@ func TestCopyIsPutIfItsSourceHasLostTheStripes(t *testing.T) {
 		f.Add(k, &w, make([]byte, 1), time.Time{})
 		f.Fill(k, []byte("x"), &w, 1, testStripe)
 		c, _ := begin(&f)
-		f.Finish(&got, c, Reply{Err: cfs.BelowFloor, Lease: 1})
+		f.Finish(&got, c, Reply{Err: cfs.BelowFloor})
 		if got != tc.want {
 			t.Errorf("borrowed %v: %+v, want %+v", tc.borrowed, got, tc.want)
 		}

@@ -78,8 +78,6 @@ type Reply struct {
 	Fenced bool
 	// Size is the committed size of the file. For Moved, the caller must have fetched it again.
 	Size uint64
-	// Lease is the session that holds the file's exclusive lease, or 0.
-	Lease cfs.SessionID
 	// Unlinked is set if this client has removed the file's last name.
 	Unlinked bool
 	// Unwanted is set if this client is deleting the file, so that superseded data is no loss.
@@ -130,16 +128,16 @@ func (f *File) Finish(env Env, c *Commit, r Reply) Followup {
 
 	case PutAgain:
 		putAgain(env, live)
-		return f.retryAttrs(c, r)
+		return f.retryAttrs(c)
 
 	case Moved:
 		// The stripes are still good. The next commit checks the new offset in the same way.
 		moveTo(live, r.Size)
-		return f.retryAttrs(c, r)
+		return f.retryAttrs(c)
 
 	case Withdrawn:
 		f.withdrawn(env, c, live)
-		return f.retryAttrs(c, r)
+		return f.retryAttrs(c)
 
 	case Fenced:
 		// A second report would also blame the writes that have come since the fence.
@@ -175,7 +173,7 @@ func (f *File) Finish(env Env, c *Commit, r Reply) Followup {
 			return Nothing
 		}
 		// The leader has probably refused the data, so the attribute changes get a commit of their own.
-		return f.retryAttrs(c, r)
+		return f.retryAttrs(c)
 	}
 }
 
@@ -201,14 +199,11 @@ func (f *File) lost(env Env, c *Commit, live []*Chunk, r Reply) {
 }
 
 // retryAttrs keeps the attribute changes of a commit that has failed because of its chunks.
-func (f *File) retryAttrs(c *Commit, r Reply) Followup {
+func (f *File) retryAttrs(c *Commit) Followup {
 	if !c.hasAttrs {
 		return Nothing
 	}
-	if r.Lease != c.session.ID {
-		f.attrs.finishSent()
-		return Nothing
-	}
+	// If the lease has ended meanwhile, the next commit or EndSession reports their loss.
 	f.attrs.requeue(f.mtimeNS)
 	return SealForAttrs
 }
