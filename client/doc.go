@@ -103,6 +103,21 @@
 // owner's next request fails once. Data that was stored through a mapping before a fence or in an
 // earlier session is not written either; see [Origin]. Package loss decides which later calls fail.
 //
+// # Context values
+//
+// These values change what a call does. Add no further one: use an argument or a type.
+//
+//	value               meaning                                without it
+//	OriginKey           the descriptor behind a change         the handle that is called
+//	Unclaimed           a Create stands for a plain open       an exclusive Create is a claim
+//	Unheard             no caller will see the error           an error counts as reported
+//	WithInodeExemption  quotas do not refuse new inodes        they do
+//	loss.CallerKey      the user and the job that call         one unknown job calls
+//	expiry.Enforce      a change has a deadline at the leader  it waits through any outage
+//	expiry.Settle       a canceled call waits for its outcome  it returns, the outcome unknown
+//	expiry.Stable       a write waits for its commit           it may stay buffered
+//	optrace.Key         the trace that times the call          the call is not traced
+//
 // # Lock order
 //
 //	inode.order (held across requests)

@@ -93,6 +93,8 @@ type file interface {
 	Sync(ctx context.Context) error
 	Allocate(ctx context.Context, mode uint32, off, n uint64) error
 	Seek(ctx context.Context, off uint64, whence int) (uint64, error)
+	MayRead()
+	OpenedBy(loss.Writer)
 }
 
 // directory is a listing in cookie order; see client.DirStream.

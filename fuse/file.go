@@ -205,9 +205,7 @@ func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) e
 // mayRead records that the kernel can serve a handle's reads without a request, from pages that it
 // has kept or that another handle fills, or from the cache directory.
 func (h *openFile) mayRead(keptPages bool) {
-	if f, ok := h.file.(interface{ MayRead() }); ok {
-		f.MayRead()
-	}
+	h.file.MayRead()
 	if keptPages || h.mode.Backed() {
 		h.job.OpenedCached()
 	}

@@ -153,7 +153,5 @@ func (h *openFile) noteOpener(r *request) {
 	if h.writes() {
 		h.opener = r.caller().Writer()
 	}
-	if f, ok := h.file.(interface{ OpenedBy(loss.Writer) }); ok {
-		f.OpenedBy(h.opener)
-	}
+	h.file.OpenedBy(h.opener)
 }

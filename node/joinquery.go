@@ -121,10 +121,10 @@ func (c *Config) queryJoin(ctx context.Context, judge certJudge, query func() *w
 			}
 			c.ClusterID = reply.ClusterId
 			return offer, c.adoptSite(offer)
-		case cfs.NotLeader, cfs.Unavailable, cfs.Timeout, cfs.Canceled, cfs.Closed, cfs.Overloaded:
 		case cfs.Invalid, cfs.BadRequest, cfs.Unsupported: // An older server takes it for an enrolment.
 			return nil, cfs.Errorf("join through "+addr, cfs.Unsupported, "the server runs an older version: pass a storage token and a numeric --node-id")
-		default:
+		}
+		if !wire.Transient(err) {
 			return nil, err
 		}
 		if try == 0 && c.Logger != nil {

@@ -42,7 +42,7 @@ func (f *atimeFilter) claim(ctx context.Context, log control.Log, ops []cfs.Op) 
 		case <-busy:
 			ops = due
 		case <-ctx.Done():
-			return nil, func() {}, cfs.E("update access times", control.ContextKind(ctx), ctx.Err())
+			return nil, func() {}, cfs.E("update access times", cfs.ContextKind(ctx.Err()), ctx.Err())
 		}
 	}
 }

@@ -36,7 +36,7 @@ func (m membership) Progress(ctx context.Context) (map[cfs.NodeID]topology.Progr
 	case a := <-got:
 		return a.members, a.commit, nil
 	case <-ctx.Done():
-		return nil, 0, cfs.E("membership", control.ContextKind(ctx), ctx.Err())
+		return nil, 0, cfs.E("membership", cfs.ContextKind(ctx.Err()), ctx.Err())
 	case <-m.n.done:
 		return nil, 0, m.n.unavailable("membership")
 	}
@@ -105,7 +105,7 @@ func (m membership) change(ctx context.Context, c *memberChange, done func(*cont
 				return cfs.E("membership", cfs.Unavailable, err)
 			}
 		case <-ctx.Done():
-			return cfs.Errorf("", control.ContextKind(ctx), "the membership change has not taken effect yet, but still may: check \"cfs admin nodes\"")
+			return cfs.Errorf("", cfs.ContextKind(ctx.Err()), "the membership change has not taken effect yet, but still may: check \"cfs admin nodes\"")
 		}
 	}
 }

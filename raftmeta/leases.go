@@ -15,7 +15,6 @@ import (
 	"github.com/claudefs/claudefs/internal/planted"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/admission"
-	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/raftmeta/lease"
 	"github.com/claudefs/claudefs/wire"
@@ -110,7 +109,7 @@ func (l *leases) settle(ctx context.Context) error {
 	case <-l.attached:
 	case <-timer.C:
 	case <-ctx.Done():
-		return cfs.E("wait for the previous leader's leases to expire", control.ContextKind(ctx), ctx.Err())
+		return cfs.E("wait for the previous leader's leases to expire", cfs.ContextKind(ctx.Err()), ctx.Err())
 	case <-l.ended:
 		return l.n.notLeader("command")
 	}
@@ -180,7 +179,7 @@ func (l *leases) sleep(ctx context.Context, wake <-chan struct{}, timer <-chan t
 	case <-wake:
 	case <-timer:
 	case <-ctx.Done():
-		return cfs.E("wait for recalls", control.ContextKind(ctx), ctx.Err())
+		return cfs.E("wait for recalls", cfs.ContextKind(ctx.Err()), ctx.Err())
 	case <-l.ended:
 		return l.n.notLeader("wait for recalls")
 	}
@@ -245,7 +244,7 @@ func (l *leases) pause(ctx context.Context) error {
 	case <-timer.C:
 		return nil
 	case <-ctx.Done():
-		return cfs.E("recall an exclusive lease", control.ContextKind(ctx), ctx.Err())
+		return cfs.E("recall an exclusive lease", cfs.ContextKind(ctx.Err()), ctx.Err())
 	case <-l.ended:
 		return l.n.notLeader("recall an exclusive lease")
 	}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
-	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/tenants"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -262,7 +261,7 @@ func (ls *leaderState) waitLock(ctx context.Context, e *lockWait) error {
 		case <-ls.ended:
 			last = ls.host.NotLeader(op)
 		case <-ctx.Done():
-			last = cfs.E(op, control.ContextKind(ctx), ctx.Err())
+			last = cfs.E(op, cfs.ContextKind(ctx.Err()), ctx.Err())
 		}
 		ls.waits.leave(e)
 		return last
@@ -279,7 +278,7 @@ func (ls *leaderState) registerLockWait(ctx context.Context, e *lockWait) (regis
 	select {
 	case ls.waits.turn <- struct{}{}:
 	case <-ctx.Done():
-		return false, cfs.E(op, control.ContextKind(ctx), ctx.Err())
+		return false, cfs.E(op, cfs.ContextKind(ctx.Err()), ctx.Err())
 	}
 	defer func() { <-ls.waits.turn }()
 	if !ls.waits.enter(e) {

@@ -263,7 +263,7 @@ func (n *Node) propose(ctx context.Context, p *proposal, body []byte) (*cfs.Repl
 	case o := <-p.done:
 		return o.reply, o.err
 	case <-ctx.Done():
-		return nil, cfs.E("command", control.ContextKind(ctx), ctx.Err())
+		return nil, cfs.E("command", cfs.ContextKind(ctx.Err()), ctx.Err())
 	case <-n.done:
 		select { // it may have been answered before the end
 		case o := <-p.done:

@@ -166,7 +166,7 @@ func (ls *leaderState) fenceSession(ctx context.Context, id cfs.SessionID) error
 	case <-timer.C:
 		return nil
 	case <-ctx.Done():
-		return cfs.E("session expire", control.ContextKind(ctx), ctx.Err())
+		return cfs.E("session expire", cfs.ContextKind(ctx.Err()), ctx.Err())
 	case <-ls.ended:
 		return ls.host.NotLeader("session expire")
 	}

@@ -18,7 +18,6 @@ import (
 	"github.com/claudefs/claudefs/internal/durable"
 	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
-	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/diskmon"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/raftmeta/wal"
@@ -243,7 +242,7 @@ func (n *Node) receiveLast(ctx context.Context, a *arrived, req *wirepb.Snapshot
 	case <-n.done:
 		err = n.unavailable(op)
 	case <-ctx.Done():
-		err = cfs.E(op, control.ContextKind(ctx), ctx.Err())
+		err = cfs.E(op, cfs.ContextKind(ctx.Err()), ctx.Err())
 	}
 	if a.taken.CompareAndSwap(false, true) {
 		return errors.Join(err, a.remove())

@@ -126,7 +126,7 @@ func (sm *spaceMeter) await(ctx context.Context, fresh func(*measurement) bool) 
 		case <-sm.done:
 			return nil, sm.stopped()
 		case <-ctx.Done():
-			return nil, cfs.E("measure free space", control.ContextKind(ctx), ctx.Err())
+			return nil, cfs.E("measure free space", cfs.ContextKind(ctx.Err()), ctx.Err())
 		}
 	}
 }

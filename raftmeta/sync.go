@@ -46,7 +46,7 @@ func (ls *leaderState) syncSelected(ctx context.Context, selected func(*fsm.Sess
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if late := w.Awaited(); ctx.Err() != nil && len(late) > 0 {
-			return cfs.Errorf(syncOp, control.ContextKind(ctx), `%d sessions have not answered, among them %d: see "cfs admin sessions"`, len(late), late[0])
+			return cfs.Errorf(syncOp, cfs.ContextKind(ctx.Err()), `%d sessions have not answered, among them %d: see "cfs admin sessions"`, len(late), late[0])
 		}
 		return err
 	}
@@ -54,7 +54,7 @@ func (ls *leaderState) syncSelected(ctx context.Context, selected func(*fsm.Sess
 		ctxtime.Sleep(ctx, legacySyncTime-time.Since(start))
 	}
 	if ctx.Err() != nil {
-		return cfs.E(syncOp, control.ContextKind(ctx), ctx.Err())
+		return cfs.E(syncOp, cfs.ContextKind(ctx.Err()), ctx.Err())
 	}
 	return nil
 }

@@ -3,21 +3,14 @@ package ctxsync
 
 import (
 	"context"
-	"errors"
 
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// Kind returns cfs.Timeout or cfs.Canceled for a context that has ended.
-func Kind(ctx context.Context) cfs.Kind {
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return cfs.Timeout
-	}
-	return cfs.Canceled
-}
-
 // Error returns the error of an operation whose context has ended.
-func Error(ctx context.Context, op string) error { return cfs.E(op, Kind(ctx), ctx.Err()) }
+func Error(ctx context.Context, op string) error {
+	return cfs.E(op, cfs.ContextKind(ctx.Err()), ctx.Err())
+}
 
 // Signal wakes the receiver of a channel of capacity 1, without blocking.
 func Signal(ch chan struct{}) {

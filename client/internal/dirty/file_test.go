@@ -131,6 +131,20 @@ func TestCopyIsPutIfItsSourceHasLostTheStripes(t *testing.T) {
 	}
 }
 
+// The commit may still take effect, so reads and later flushes must not treat its data as gone.
+func TestAbandonLeavesACommitItsChunks(t *testing.T) {
+	var f File
+	key := Key{Session: inSession.Session, Request: new(Request)}
+	committing := write(&f, key, "x", 0, 1)
+	begin(&f)
+	write(&f, key, "y", 1, 2)
+	var got recorder
+	f.Abandon(&got, key.Request)
+	if f.IsDone(committing.Mark()) || got != (recorder{freed: 1}) {
+		t.Errorf("done = %v, effects = %+v", f.IsDone(committing.Mark()), got)
+	}
+}
+
 func TestEveryPlacementHasAMode(t *testing.T) {
 	for p := AtOffset; p <= AtContendedEnd; p++ {
 		for _, awaited := range []bool{false, true} {

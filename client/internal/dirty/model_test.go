@@ -102,6 +102,11 @@ func (m *model) Free(k *Chunk) {
 	if !m.unfreed[k] {
 		m.fatalf("chunk %d is freed twice", k.seq)
 	}
+	inPut := slices.ContainsFunc(m.puts, func(put []*Chunk) bool { return slices.Contains(put, k) })
+	inCommit := m.commit != nil && slices.Contains(m.commit.chunks, k)
+	if inPut || inCommit {
+		m.fatalf("chunk %d is freed while it is being sent", k.seq)
+	}
 	delete(m.unfreed, k)
 	copy(k.data, bytes.Repeat([]byte{freedByte}, k.Len()))
 }

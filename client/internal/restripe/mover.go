@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
 )
@@ -110,7 +109,7 @@ func withTimeout(ctx context.Context, fn func(context.Context) error) error {
 	defer cancel()
 	err := fn(within)
 	if err != nil && within.Err() != nil {
-		return cfs.E("restripe", ctxsync.Kind(within), err)
+		return cfs.E("restripe", cfs.ContextKind(within.Err()), err)
 	}
 	return err
 }

@@ -74,7 +74,7 @@ func (s *Service) Serve(ctx context.Context, req *wirepb.Space) (*wirepb.SpaceRe
 		case <-r.done:
 		case <-time.After(awaitedFor - time.Since(r.began)):
 		case <-ctx.Done():
-			return nil, cfs.E("count the space", control.ContextKind(ctx), ctx.Err())
+			return nil, cfs.E("count the space", cfs.ContextKind(ctx.Err()), ctx.Err())
 		}
 	}
 	deleting, err := control.Read(s.log, fsm.Deleting)

@@ -2,7 +2,6 @@ package control
 
 import (
 	"context"
-	"errors"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
@@ -62,12 +61,4 @@ func Query(log Log, q *cfs.Query) (*cfs.Answer, error) {
 // KeyStatus returns the applied status of a certificate's key.
 func KeyStatus(log Log, key string) (fsm.KeyStatus, error) {
 	return Read(log, func(r fsm.Reader) (fsm.KeyStatus, error) { return fsm.ReadKeyStatus(r, key) })
-}
-
-// ContextKind returns the error kind for a context that is done.
-func ContextKind(ctx context.Context) cfs.Kind {
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return cfs.Timeout
-	}
-	return cfs.Canceled
 }

@@ -56,13 +56,13 @@ func (l *Loop) Do(ctx context.Context, op string, fn Task) error {
 	case <-l.ctx.Done():
 		return ErrStopped
 	case <-ctx.Done():
-		return cfs.E(op, ContextKind(ctx), ctx.Err())
+		return cfs.E(op, cfs.ContextKind(ctx.Err()), ctx.Err())
 	}
 	select {
 	case err := <-done:
 		return err
 	case <-ctx.Done():
-		return cfs.E(op, ContextKind(ctx), ctx.Err())
+		return cfs.E(op, cfs.ContextKind(ctx.Err()), ctx.Err())
 	}
 }
 

@@ -71,7 +71,7 @@ func (s *Service) Read(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 		case <-ended:
 			return nil, s.leader.NotLeader("journal")
 		case <-ctx.Done():
-			return nil, cfs.E("journal", control.ContextKind(ctx), ctx.Err())
+			return nil, cfs.E("journal", cfs.ContextKind(ctx.Err()), ctx.Err())
 		}
 	}
 }

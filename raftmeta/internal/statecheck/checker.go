@@ -16,7 +16,6 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
-	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -74,7 +73,7 @@ func (c *run) abandonedLocked() bool {
 // Check starts the check that req names, or continues to wait for it.
 func (k *Checker) Check(ctx context.Context, req *wirepb.Check) (*wirepb.CheckReply, error) {
 	if ctx.Err() != nil {
-		return nil, cfs.E(checkOp, control.ContextKind(ctx), ctx.Err())
+		return nil, cfs.E(checkOp, cfs.ContextKind(ctx.Err()), ctx.Err())
 	}
 	c, err := k.join(req)
 	if err != nil {
@@ -87,7 +86,7 @@ func (k *Checker) Check(ctx context.Context, req *wirepb.Check) (*wirepb.CheckRe
 	}
 	select {
 	case <-ctx.Done():
-		return nil, cfs.E(checkOp, control.ContextKind(ctx), ctx.Err())
+		return nil, cfs.E(checkOp, cfs.ContextKind(ctx.Err()), ctx.Err())
 	case <-poll:
 		return &wirepb.CheckReply{Running: true}, nil
 	case <-c.done:
