@@ -155,7 +155,8 @@ func (n *inode) queuedOpFailed(on effect, p *queuedOp, err error) {
 		n.gone, n.errs.muted, n.queued.storeFirst = false, false, false // It keeps its name.
 		n.orphan.Store(false)
 	}
-	if n.dequeuedLocked(on); created || dirty.EndsLease(err) {
+	n.dequeuedLocked(on)
+	if created || dirty.EndsLease(err) {
 		n.releaseLeaseLocked(p.Session.ID)
 	}
 	n.movedLocked()

@@ -32,10 +32,12 @@ func TestSharedStripesHoldTheFloor(t *testing.T) {
 	other := &chunk{shared: both}
 	k.shared = both
 	k.settle()
-	if k.settle(); floor() != 1 {
+	k.settle()
+	if floor() != 1 {
 		t.Errorf("floor %d while a chunk has its bytes in the stripes", floor())
 	}
-	if other.settle(); floor() != 4 {
+	other.settle()
+	if floor() != 4 {
 		t.Errorf("floor %d after all is settled", floor())
 	}
 }

@@ -36,6 +36,8 @@ type Package struct {
 	// Info resolves names as far as the module's own sources go: what comes from
 	// other modules and the standard library has no type here.
 	Info *types.Info
+
+	tree Tree // that it is part of
 }
 
 // Tree is the module, by directory.
@@ -106,7 +108,7 @@ func Parse(sources map[string][]byte) (Tree, error) {
 		}
 		dir := path.Dir(name)
 		if tree[dir] == nil {
-			tree[dir] = &Package{Dir: dir, Fset: fset}
+			tree[dir] = &Package{Dir: dir, Fset: fset, tree: tree}
 		}
 		tree[dir].Files = append(tree[dir].Files, &File{
 			Path:      name,

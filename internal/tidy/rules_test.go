@@ -95,6 +95,22 @@ var importTests = []ruleTest{
 	{"import the shell from its log", importsAllowed, one("raftmeta/wal/a.go", "package wal\nimport "+ours+"raftmeta\"\n"), []string{"raftmeta/wal may not import raftmeta"}},
 	{"import invariants from the vocabulary", importsAllowed, one("cfs/a.go", "package cfs\nimport "+ours+"internal/invariants\"\n"), []string{"cfs may not import internal/invariants"}},
 	{"a leaf imports a leaf", importsAllowed, one("internal/tidy/a.go", "package tidy\nimport "+ours+"internal/sim\"\n"), []string{"internal/tidy may not import internal/sim"}},
+	{"any package imports a leaf", importsAllowed, map[string]string{
+		"iopath/a.go":       "package iopath\nimport " + ours + "internal/new\"\n",
+		"internal/new/a.go": "package new\nimport \"os\"\nimport " + ours + "cfs\"\n",
+	}, nil},
+	{"a pure package keeps its list", importsAllowed, map[string]string{
+		"raftmeta/lease/a.go": "package lease\nimport " + ours + "internal/new\"\n",
+		"internal/new/a.go":   "package new\n",
+	}, []string{"raftmeta/lease may not import internal/new"}},
+	{"a dependency ends a leaf", importsAllowed, map[string]string{
+		"iopath/a.go":       "package iopath\nimport " + ours + "internal/new\"\n",
+		"internal/new/a.go": "package new\nimport \"golang.org/x/sys/unix\"\n",
+	}, []string{"iopath may not import internal/new"}},
+	{"test support is no leaf", importsAllowed, map[string]string{
+		"iopath/a.go":            "package iopath\nimport " + ours + "internal/verify/a\"\n",
+		"internal/verify/a/a.go": "package a\n",
+	}, []string{"iopath may not import internal/verify/a"}},
 	{"no row", importsAllowed, one("util/a.go", "package util\n"), []string{"util: [imports] has no row"}},
 	{"imports down", importsAllowed, map[string]string{
 		"nvme/a.go":           "package nvme\nimport " + ours + "iopath\"\nimport " + ours + "internal/invariants\"\n",
@@ -186,6 +202,8 @@ var (
 
 	{"long function", functionSizes, one("ec/a.go", "package ec\n\nfunc f() {"+strings.Repeat("\n", maxFunctionLines)+"}\n"), []string{"a.go:3: [size] f has 71 lines"}},
 	{"long function literal", functionSizes, one("ec/a.go", "package ec\n\nvar f = func() {"+strings.Repeat("\n", maxFunctionLines)+"}\n"), []string{"a function literal has 71 lines"}},
+	{"one flat switch", functionSizes, one("ec/a.go", inFunction("switch {\n"+strings.Repeat("case a:\ng()\n", maxFunctionLines)+"}")), nil},
+	{"a switch with a loop", functionSizes, one("ec/a.go", inFunction("switch {\ncase a:\nfor {\n"+strings.Repeat("g()\n", 64)+"}\n}")), []string{"f has 71 lines"}},
 	{"function with many comments", functionSizes, one("ec/a.go", inFunction(strings.Repeat("\t// why\n/* a\nb */\ng()\n", maxFunctionLines-3))), nil},
 	{"code beside comments", functionSizes, one("ec/a.go", inFunction(strings.Repeat("g() // why\n/* why */ g()\n", 34))), []string{"f has 71 lines"}},
 	{"comment markers in a string", functionSizes, one("ec/a.go", inFunction("_ = `"+strings.Repeat("// text\n", 68)+"`")), []string{"f has 71 lines"}},

@@ -150,7 +150,9 @@ func functionSizes(p *Package) []Violation {
 	for _, f := range p.code() {
 		for _, decl := range f.AST.Decls {
 			if d, ok := decl.(*ast.FuncDecl); ok {
-				measure(f, d, d.Name.Name)
+				if !isFlatSwitch(d.Body) {
+					measure(f, d, d.Name.Name)
+				}
 				continue
 			}
 			ast.Inspect(decl, func(n ast.Node) bool {
@@ -163,6 +165,26 @@ func functionSizes(p *Package) []Violation {
 		}
 	}
 	return found
+}
+
+// isFlatSwitch reports whether a body is one switch without nested blocks, and perhaps a final
+// return. That is a table, which gets no clearer by being split.
+func isFlatSwitch(body *ast.BlockStmt) bool {
+	if body == nil || len(body.List) == 0 || len(body.List) > 2 {
+		return false
+	}
+	table, isSwitch := body.List[0].(*ast.SwitchStmt)
+	_, endsInReturn := body.List[len(body.List)-1].(*ast.ReturnStmt)
+	hasOtherCode := len(body.List) == 2 && !endsInReturn
+	if !isSwitch || hasOtherCode {
+		return false
+	}
+	for node := range ast.Preorder(table) {
+		if block, ok := node.(*ast.BlockStmt); ok && block != table.Body {
+			return false
+		}
+	}
+	return true
 }
 
 // interfaceSizes bounds the methods of an interface, those of embedded

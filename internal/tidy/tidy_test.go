@@ -6,6 +6,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // root is the module's root, as a test of this package sees it.
@@ -15,6 +17,7 @@ const root = "../.."
 var loadModule = sync.OnceValues(func() (Tree, error) { return Load(root) })
 
 func TestTree(t *testing.T) {
+	testkit.Smoke(t)
 	tree, err := loadModule()
 	if err != nil {
 		t.Fatal(err)

@@ -24,8 +24,8 @@ func (p Placement) Floats() bool { return p == AtEnd || p == AtContendedEnd }
 // chunk takes only writes of its own mode.
 type Mode uint8
 
-// The modes. In an awaited mode, the write has not returned to its caller. It is therefore not older
-// than any other client's change, and an absence cannot supersede it.
+// The modes. In an awaited mode, the write has not returned to its caller. It is therefore not
+// older than any other client's change, and an absence cannot supersede it.
 const (
 	Buffered Mode = iota
 	Awaited

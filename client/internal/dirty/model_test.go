@@ -25,7 +25,7 @@ const (
 	freedByte   = 255 // its buffer has been freed
 )
 
-// change is a write or an attribute change. Changes are numbered from 1 in the order of their calls.
+// change is a write or an attribute change. Changes are numbered from 1, in order.
 type change struct {
 	number  byte
 	mark    Mark

@@ -22,7 +22,7 @@ const (
 	// Split means that the write replaces too many extents for one command. The caller calls
 	// BeginSplit, sends it in parts, and passes the result of that to Finish.
 	Split
-	// Withdrawn means that the client has taken the commit back, because a request in it was abandoned.
+	// Withdrawn means that the client took the commit back, because a request in it was abandoned.
 	Withdrawn
 	// Lost means that the leader has refused the commit for good.
 	Lost
@@ -224,7 +224,7 @@ func moveTo(chunks []*Chunk, off uint64) {
 	}
 }
 
-// withdrawn drops the data of the abandoned requests in a commit. Its other chunks go into the next.
+// withdrawn drops the data of a commit's abandoned requests. Its other chunks go into the next.
 func (f *File) withdrawn(env Env, c *Commit, live []*Chunk) {
 	var kept []*Chunk
 	for _, k := range live {

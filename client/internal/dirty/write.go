@@ -146,8 +146,8 @@ func (f *File) Fill(k *Chunk, p []byte, w *Write, atNS int64, stripeBytes int) (
 }
 
 // Gap returns the size of a hole of less than a block that a write at off would leave after a large
-// open chunk at the end of the file, as HDF5 does for its headers, or else 0. A caller that owns the
-// file's content can write zeros there, which keeps the stripe whole.
+// open chunk at the end of the file, as HDF5 does for its headers, or else 0. A caller that owns
+// the file's content can write zeros there, which keeps the stripe whole.
 func (f *File) Gap(off, committedSize uint64) uint64 {
 	if f.open == 0 {
 		return 0
