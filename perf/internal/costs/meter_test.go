@@ -171,7 +171,8 @@ func TestMeterNeverBlocksTheWork(t *testing.T) {
 }
 
 func TestIdle(t *testing.T) {
-	for script, want := range map[string]bool{"echo; read line": true, "echo; while :; do :; done": false} {
+	// Both scripts end with this process, even if it panics.
+	for script, want := range map[string]bool{"echo; read line": true, "echo; while kill -0 $PPID; do :; done": false} {
 		cmd := exec.CommandContext(t.Context(), "sh", "-c", script)
 		_, inErr := cmd.StdinPipe()
 		out, outErr := cmd.StdoutPipe()
