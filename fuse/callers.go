@@ -41,11 +41,22 @@ func (c *jobCache) lookUp(tid uint32, now time.Time) *threadGroup {
 	if tid != 0 {
 		groups = c.source.ControlGroups(tid)
 	}
-	found := &threadGroup{tid: tid, at: now, job: c.counters.Get(top.JobName(string(groups)), now)}
+	found := &threadGroup{tid: tid, at: now, job: c.counters.Get(c.patterns.JobName(string(groups)), now)}
 	if len(groups) > 0 { // A successor compares the values, so the hash must not change.
 		found.group = max(crc32.ChecksumIEEE(groups), 1)
 	}
 	return found
+}
+
+// find returns the job with a name, or nil. For an asker in a pod, such as the epilogue of a Slurm
+// that runs there, the jobs in that pod come first.
+func (c *jobCache) find(name string, asker *top.Job) *top.Job {
+	if asker != nil {
+		if job := c.counters.Find(top.InPodOf(asker.Name, name)); job != nil {
+			return job
+		}
+	}
+	return c.counters.Find(name)
 }
 
 // reportStats serves mountctl.StatsCommand. Only root may ask about other users' jobs.
@@ -58,7 +69,7 @@ func reportStats(r *request, asker gofuse.Owner, arg, out []byte) error {
 	job := r.fs.jobs.lookUp(r.pid, r.start).job
 	switch {
 	case q.Job != "" && (job == nil || q.Job != job.Name):
-		job = r.fs.jobs.counters.Find(q.Job)
+		job = r.fs.jobs.find(q.Job, job)
 		if asker.Uid != 0 && (job == nil || asker.Uid == unknownID || job.UID() != asker.Uid) {
 			return cfs.E("stats", cfs.Permission, nil)
 		}

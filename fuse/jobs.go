@@ -57,6 +57,7 @@ func (c *requestCaller) Job(ticks uint64) loss.Job {
 type jobCache struct {
 	source   fusehost.Jobs
 	counters *top.Jobs // nil without a client
+	patterns top.JobPatterns
 	callers  callerCache
 	roots    threadCache
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/claudefs/claudefs/internal/fusehost"
 	"github.com/claudefs/claudefs/internal/fusermount"
 	"github.com/claudefs/claudefs/internal/mountinfo"
+	"github.com/claudefs/claudefs/internal/top"
 )
 
 const (
@@ -83,6 +84,9 @@ type Config struct {
 	// ReadAheadBytes is how far the kernel reads ahead, and how much it reads around a page fault; 0
 	// for DefaultReadAheadBytes. See CheckReadAhead. Resume cannot change it.
 	ReadAheadBytes int
+	// JobPatterns recognizes the control groups of further batch schedulers. It is a comma-separated
+	// list such as "sge=/sge/{id}".
+	JobPatterns string
 	// RequestBytes bounds the memory of in-flight requests, and so their number, but not their size.
 	// If it is 0, the bound is MaxRequestBytes.
 	RequestBytes int
@@ -184,6 +188,10 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
+	jobPatterns, err := top.ParseJobPatterns(cfg.JobPatterns)
+	if err != nil {
+		return nil, cfs.Errorf("job patterns", cfs.Invalid, "%v", err)
+	}
 	if cfg.Sync {
 		if cfg.WritePassthrough {
 			return nil, cfs.Errorf("option sync", cfs.Invalid, "cannot be combined with write passthrough")
@@ -200,6 +208,7 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 		s.fs.caches.flusher = pageflush.New(func() (point, dev string) { return s.point, s.dev }, s.log)
 	}
 	s.fs.timeoutNS.Store(int64(cfg.Timeout))
+	s.fs.jobs.patterns = jobPatterns
 	if cfg.Client != nil {
 		s.fs.traces, s.fs.users = cfg.Client.Traces(), cfg.Client.Stats().Users()
 		s.fs.jobs.counters = cfg.Client.Stats().Jobs()

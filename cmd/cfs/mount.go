@@ -28,6 +28,7 @@ import (
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/sysmem"
 	"github.com/claudefs/claudefs/internal/sysmon"
+	"github.com/claudefs/claudefs/internal/top"
 	"github.com/claudefs/claudefs/node"
 )
 
@@ -129,6 +130,7 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 	fl.Var(&f.ReadAhead, "read-ahead", "size of the kernel's readahead, which it also reads around a page fault; 0 selects 1MiB, or 128KiB without root")
 	fl.StringVar(&f.coherence, "coherence", mountd.CloseToOpen, "data consistency between mounts: "+mountd.CloseToOpen+", or "+mountd.Strict+" as on a local disk")
 	fl.BoolVar(&f.LazyDirTimes, "lazy-dir-times", false, "let the times of a directory lag by up to 1 s while this mount and others change it")
+	fl.StringSliceVar(&f.JobPatterns, "job-pattern", nil, "control groups of further batch schedulers, each such as sge=/sge/{id}; Slurm, PBS and LSF are built in")
 	f.trace = true
 	fl.Var(&f.trace, "trace", "record operation latencies for \"cfs admin trace\"")
 	f.Windows.Add(fl)
@@ -193,6 +195,9 @@ func (f *mountFlags) check() error {
 	}
 	if err := checkTransport(f.Transport); err != nil {
 		return err
+	}
+	if _, err := top.ParseJobPatterns(strings.Join(f.JobPatterns, ",")); err != nil {
+		return cli.Usage("--job-pattern", "%v", err)
 	}
 	if f.ReadAhead != 0 && !f.Takeover {
 		if err := fuse.CheckReadAhead(int(f.ReadAhead)); err != nil {
@@ -378,7 +383,11 @@ func (f *mountFlags) changedFlags(fl *pflag.FlagSet) map[string]string {
 	for _, name := range []string{"token", "options", "ready-fd", "detach", "bg", "foreground", "takeover"} {
 		delete(flags, name)
 	}
+	// The text of a list has brackets, which Set would take for a part of the items.
 	flags["server"] = strings.Join(f.Servers, ",")
+	if _, ok := flags["job-pattern"]; ok {
+		flags["job-pattern"] = strings.Join(f.JobPatterns, ",")
+	}
 	return flags
 }
 

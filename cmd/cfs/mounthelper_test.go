@@ -30,6 +30,22 @@ func applied(text string, sloppy bool) (*mountFlags, *pflag.FlagSet, error) {
 	return f, fl, f.apply(fl, text, sloppy)
 }
 
+func TestDaemonGetsJobPatterns(t *testing.T) {
+	f, fl, err := applied("job_pattern=sge=/sge/{id},job_pattern=condor=/htcondor/job_{id}", false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	daemon, daemonFlags := &mountFlags{}, pflag.NewFlagSet("test", pflag.ContinueOnError)
+	daemon.add(daemonFlags)
+	daemonFlags.StringP("options", "o", "", "")
+	if err := daemonFlags.Parse(f.daemonArgs(fl, "/mnt")); err != nil {
+		t.Fatal(err)
+	}
+	if want := []string{"sge=/sge/{id}", "condor=/htcondor/job_{id}"}; !slices.Equal(daemon.JobPatterns, want) {
+		t.Errorf("the daemon got %q, want %q", daemon.JobPatterns, want)
+	}
+}
+
 func TestMountOptions(t *testing.T) {
 	f, fl, err := applied("rw,_netdev,nofail,noauto,user=me,x-systemd.automount,comment=x,,noatime,exec,noexec,suid,nosuid,dev,allow_other,ro,uid=7,gid=0,cache_ttl=2s,token=secret,tls=off,timeout=3s", false)
 	if err != nil {

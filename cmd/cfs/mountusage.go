@@ -10,5 +10,5 @@ var mountFlagGroups = []cli.FlagGroup{
 	{Title: "Cache files on a local disk", Flags: "cache-* write-passthrough"},
 	{Title: "Tune memory and throughput", Flags: "*-memory in-flight connections read-ahead max-background"},
 	{Title: "Run or replace the daemon", Flags: "foreground bg transport takeover keep-mounted"},
-	{Title: "Monitor and debug", Flags: "metrics log-* syslog trace"},
+	{Title: "Monitor and debug", Flags: "metrics log-* syslog trace job-pattern"},
 }

@@ -20,11 +20,12 @@ import (
 )
 
 const statsHelp = `Shows what your job has asked of the mount that PATH is in, by default the current directory.
-The job is the Slurm job, pod or systemd unit in which this command runs.
+The job is the batch job, pod or systemd unit in which this command runs.
 
 Without --interval, it prints the totals since the job's first request. An epilogue that runs
-outside the job names it with --job, such as slurm:1234. Root can name any job, and gets totals of
-zero for one that has not used this mount. Other users can name only their own jobs that have.
+outside the job names it with --job, such as slurm:1234. Root can name any job. If the mount does
+not know it, the result says so, and the exit status is still 0. Other users can name only their own
+jobs that have used this mount.
 
 Reads and lookups that the kernel serves from its own caches are not counted.`
 
@@ -38,13 +39,18 @@ type jobStats struct {
 	WrittenBytes uint64    `json:"written_bytes"`
 	WaitSeconds  float64   `json:"wait_seconds"` // summed over the job's threads
 	CachedOpens  uint64    `json:"cached_opens"` // whose reads may be uncounted
+	// Known is false if the mount has no totals of the job. The counts are then zero.
+	Known bool `json:"known"`
 }
 
 func newJobStats(job string, since time.Time, c top.JobCounts) jobStats {
-	return jobStats{job, since.UTC(), time.Since(since).Seconds(), c.Ops, c.ReadBytes, c.WrittenBytes, time.Duration(c.WaitNS).Seconds(), c.CachedOpens}
+	return jobStats{job, since.UTC(), time.Since(since).Seconds(), c.Ops, c.ReadBytes, c.WrittenBytes, time.Duration(c.WaitNS).Seconds(), c.CachedOpens, true}
 }
 
 func (s jobStats) print(w io.Writer) error {
+	if !s.Known {
+		return cli.PrintLines(w, fmt.Sprintf("This mount does not know job %s. It has not used the mount, or has another name.", printable.Quote(s.Job)))
+	}
 	return cli.PrintLines(w,
 		fmt.Sprintf("Job %s on this mount, since %s:", printable.Quote(s.Job), s.Since.Format(time.RFC3339)),
 		fmt.Sprintf("  %s, %s read, %s written, %.2f s of waiting", units.Count(s.Ops, "operation"), units.Format(s.ReadBytes), units.Format(s.WrittenBytes), s.WaitSeconds),
@@ -98,19 +104,24 @@ func (f *statsFlags) run(cmd *cobra.Command, path string) error {
 	}
 	defer dir.Close()
 	out := cli.NewOutput(cmd, f.json)
-	last, err := f.read(dir)
+	last, known, err := f.read(dir)
 	if err != nil {
 		return err
 	}
-	if total := newJobStats(last.Job, last.Since, last.JobCounts); f.interval == 0 {
+	if f.interval == 0 {
+		total := newJobStats(last.Job, last.Since, last.JobCounts)
+		total.Known = known
 		return out.Print(total, total.print)
 	}
 	if !f.json {
+		if !known {
+			fmt.Fprintf(out.Stdout, "This mount does not know job %s yet.\n", printable.Quote(last.Job))
+		}
 		fmt.Fprintf(out.Stdout, "Job %s, without what the kernel serves from its caches:\n", printable.Quote(last.Job))
 		fmt.Fprintf(out.Stdout, statsColumns, "OPS/S", "READ/S", "WRITE/S", "WAITING", "CACHED OPENS/S")
 	}
 	for n, since := 0, time.Now(); (f.count == 0 || n < f.count) && ctxtime.Sleep(cmd.Context(), f.interval) == nil; n++ {
-		next, err := f.read(dir)
+		next, known, err := f.read(dir)
 		if err != nil {
 			return err
 		}
@@ -118,6 +129,7 @@ func (f *statsFlags) run(cmd *cobra.Command, path string) error {
 			last.JobCounts = top.JobCounts{}
 		}
 		sample := newJobStats(next.Job, since, next.JobCounts.Since(last.JobCounts))
+		sample.Known = known
 		if last, since = next, time.Now(); f.json {
 			err = cli.PrintJSONLine(out.Stdout, sample)
 		} else {
@@ -130,20 +142,26 @@ func (f *statsFlags) run(cmd *cobra.Command, path string) error {
 	return nil
 }
 
-func (f *statsFlags) read(dir *os.File) (mountctl.Stats, error) {
-	s, err := mountctl.ReadStats(dir, f.job)
+// read returns the job's totals, and whether the mount knows it.
+func (f *statsFlags) read(dir *os.File) (s mountctl.Stats, known bool, err error) {
+	s, err = mountctl.ReadStats(dir, f.job)
+	// The mount does not tell a user whether a job is unknown or another's.
+	notFound := errors.Is(err, syscall.ENOENT) || errors.Is(err, syscall.EPERM)
+	if other := top.OtherName(f.job, os.Getenv); notFound && other != "" {
+		s, err = mountctl.ReadStats(dir, other)
+	}
 	switch {
 	case errors.Is(err, syscall.ENOTTY):
-		return s, cfs.Errorf("", cfs.Unsupported, "the mount's daemon is too old to count jobs: upgrade it")
+		return s, false, cfs.Errorf("", cfs.Unsupported, "the mount's daemon is too old to count jobs: upgrade it")
 	case errors.Is(err, syscall.EPERM):
-		return s, cfs.Errorf("", cfs.Permission, "the mount knows no job %q of yours, and only root can see those of others", f.job)
+		return s, false, cfs.Errorf("", cfs.Permission, "the mount knows no job %q of yours, and only root can see those of others", f.job)
 	case errors.Is(err, syscall.ENOENT):
 		// An epilogue must not fail for a job that has not used this mount.
-		return mountctl.Stats{Job: f.job, Since: time.Now()}, nil
+		return mountctl.Stats{Job: f.job, Since: time.Now()}, false, nil
 	case errors.Is(err, syscall.ESRCH):
-		return s, cfs.Errorf("", cfs.Unsupported, "the mount's daemon runs in another PID namespace, and cannot see this process's job")
+		return s, false, cfs.Errorf("", cfs.Unsupported, "the mount's daemon runs in another PID namespace, and cannot see this process's job")
 	case err != nil:
-		return s, fmt.Errorf("read the statistics of %q: %w", dir.Name(), err)
+		return s, false, fmt.Errorf("read the statistics of %q: %w", dir.Name(), err)
 	}
-	return s, nil
+	return s, true, nil
 }

@@ -1,6 +1,7 @@
 package top
 
 import (
+	"cmp"
 	"regexp"
 	"strings"
 )
@@ -8,48 +9,65 @@ import (
 // MaxJobName bounds the name of a job, in bytes.
 const MaxJobName = 128
 
-var (
-	// slurmJob matches a job's directory below Slurm's own, with control groups of either version.
-	// Newer versions of Slurm can name it by an ID of 14 characters instead of the job's number.
-	slurmJob = regexp.MustCompile(`^(?:/\.\.)*(?:/system\.slice)?/(?:[^/]*slurmstepd\.scope|slurm[^/]*/uid_\d+)/(?:job_(\d+)|(s[0-9A-Z]{13}))(?:/|$)`)
-	// podDir matches a pod's directory, as the drivers systemd and cgroupfs name it.
-	podDir = regexp.MustCompile(`[-/]pod([0-9a-f]{8}(?:[-_]?[0-9a-f]{4}){3}[-_]?[0-9a-f]{12})(?:\.slice)?(?:/|$)`)
-)
+// podDir matches a pod's directory, as the drivers systemd and cgroupfs name it, and that of a
+// container in it.
+var podDir = regexp.MustCompile(`[-/]pod([0-9a-f]{8}(?:[-_]?[0-9a-f]{4}){3}[-_]?[0-9a-f]{12})(?:\.slice)?(?:/[^/]*|$)`)
 
-// JobName returns the job of a thread, given the content of /proc/TID/cgroup: "slurm:ID",
-// "pod:UID", "unit:NAME", "cgroup:PATH", or OtherJobs if the content is empty. The name is users'
-// text.
-func JobName(cgroups string) string {
-	var unit, other string
+// JobName returns the job of a thread, given the content of /proc/TID/cgroup. In the order of
+// precedence, that is "SCHEDULER:ID", "pod:UID/SCHEDULER:ID", "pod:UID", "unit:NAME", "cgroup:PATH",
+// or OtherJobs if the content is empty. The name is users' text.
+func (p JobPatterns) JobName(cgroups string) string {
+	var jobInPod, pod, unit, other string
 	for line := range strings.Lines(cgroups) {
 		_, rest, _ := strings.Cut(strings.TrimSuffix(line, "\n"), ":")
 		_, path, _ := strings.Cut(rest, ":")
-		// Users can create groups below their own, and must not pose as another's job or pod.
-		delegated := strings.HasPrefix(strings.TrimLeft(path, "/."), "user.slice/")
-		if strings.Contains(path, "slurm") {
-			if m := slurmJob.FindStringSubmatch(path); m != nil {
-				return shortened("slurm:" + m[1] + m[2])
-			}
+		// A daemon in a control group namespace sees the machine's root as a chain of "..".
+		fromRoot := path
+		for strings.HasPrefix(fromRoot, "/../") {
+			fromRoot = fromRoot[len("/.."):]
 		}
-		if strings.Contains(path, "pod") && !delegated {
-			if m := podDir.FindStringSubmatch(path); m != nil {
-				return "pod:" + strings.ReplaceAll(m[1], "_", "-")
-			}
+		if job := p.batchJob(fromRoot); job != "" {
+			return shortened(job)
 		}
-		if name := unitOf(path); name != "" {
-			unit = name
-		} else if len(path) > len(other) || strings.HasPrefix(line, "0:") && len(path) > 1 {
+		if name, inside := podOf(fromRoot); name != "" {
+			pod = cmp.Or(pod, name)
+			// A container may create any group, so its jobs must not get the names of the machine's.
+			if job := p.batchJob(inside); job != "" {
+				jobInPod = name + "/" + job
+			}
+		} else if name := unitOf(path); name != "" {
+			unit = "unit:" + name
+		} else if isVersion2 := strings.HasPrefix(line, "0:") && len(path) > 1; isVersion2 || len(path) > len(other) {
 			// The group of version 2 comes last, and wins.
 			other = path
 		}
 	}
-	switch {
-	case unit != "":
-		return shortened("unit:" + unit)
-	case other != "":
-		return shortened("cgroup:" + other)
+	if other != "" {
+		other = "cgroup:" + other
 	}
-	return OtherJobs
+	return shortened(cmp.Or(jobInPod, pod, unit, other, OtherJobs))
+}
+
+// podOf returns the name of the pod that a control group belongs to, or "", and the group's path
+// as its container sees it.
+func podOf(path string) (name, inside string) {
+	if !strings.Contains(path, "pod") || inUserSlice(path) {
+		return "", ""
+	}
+	m := podDir.FindStringSubmatchIndex(path)
+	if m == nil {
+		return "", ""
+	}
+	return "pod:" + strings.ReplaceAll(path[m[2]:m[3]], "_", "-"), path[m[1]:]
+}
+
+// InPodOf returns the name that a batch job has if it runs in the pod of another job, or "" if that
+// is in no pod.
+func InPodOf(neighbour, job string) string {
+	if pod, _, _ := strings.Cut(neighbour, "/"); strings.HasPrefix(pod, "pod:") {
+		return pod + "/" + job
+	}
+	return ""
 }
 
 // unitOf returns the outermost service or scope in a path, or "". A unit of a user's own service

@@ -23,7 +23,7 @@ func TestJobName(t *testing.T) {
 		"0::/user.slice/user-7.slice/user@7.service/pod" + pod + "\n":          "unit:user@7.service",
 		"4:memory:/long/path\n0::/a:b\n":                                       "cgroup:/a:b",
 	} {
-		if got := JobName(groups); got != want {
+		if got := (JobPatterns{}).JobName(groups); got != want {
 			t.Errorf("%q: got %q, want %q", groups, got, want)
 		}
 	}
@@ -32,7 +32,7 @@ func TestJobName(t *testing.T) {
 func FuzzJobName(f *testing.F) {
 	f.Add("1:cpu:/slurm/uid_1/job_2\n0::/a.scope\n")
 	f.Fuzz(func(t *testing.T, groups string) {
-		if name := JobName(groups); name == "" || len(name) > MaxJobName {
+		if name := (JobPatterns{}).JobName(groups); name == "" || len(name) > MaxJobName {
 			t.Errorf("%q gives %q", groups, name)
 		}
 	})

@@ -27,6 +27,7 @@ type Config struct {
 
 	MaxBackground uint16      // see fuse.Config
 	ReadAhead     units.Bytes // see fuse.Config.ReadAheadBytes
+	JobPatterns   []string    // see fuse.Config
 
 	Servers   []string
 	ClusterID string        // empty accepts any cluster

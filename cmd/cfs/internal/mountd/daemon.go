@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -155,7 +156,7 @@ func (d *Daemon) fuseConfig() fuse.Config {
 	return fuse.Config{
 		Mountpoint: d.point, Source: d.cfg.Source, Options: d.cfg.Options, Client: d.client,
 		Cache: d.files, WritePassthrough: d.cfg.WritePassthrough, Transport: d.cfg.Transport, MaxBackground: d.cfg.MaxBackground,
-		ReadAheadBytes: int(d.cfg.ReadAhead), Helper: true,
+		ReadAheadBytes: int(d.cfg.ReadAhead), JobPatterns: strings.Join(d.cfg.JobPatterns, ","), Helper: true,
 		Recoverable: d.cfg.recoverable(), RequestBytes: d.cfg.RequestBytes, Logger: d.log.With("part", "fuse"), Metrics: fuse.NewMetrics(d.reg),
 	}
 }
