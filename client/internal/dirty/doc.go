@@ -1,16 +1,17 @@
 // Package dirty is the write-back state of one file: the data and the attribute changes that the
 // client has accepted and not yet committed.
 //
-// Its promise is that each accepted byte and attribute change is committed, in the order in which
-// it was accepted, or is reported as lost. Only a deleted file's changes, and writes whose caller
-// gets an error, end silently.
+// Its promise is that each accepted byte and attribute change is committed in order, or is reported
+// as lost. In order means that chunks are committed oldest first, and that a later write of a byte
+// always wins. A write may join an older open chunk, but only if no newer one overlaps it. Only a
+// deleted file's changes, and writes whose caller gets an error, end silently.
 //
 // The package is pure. It has no lock, clock, goroutine or I/O. The caller serializes all calls,
 // owns the memory, and sends the requests:
 //
 //	slot := f.Place(&w, stripeBytes)        // a write arrives
 //	k := slot.Chunk                         // if nil, the caller adds a new one with f.Add
-//	f.Fill(k, p[:slot.Take], &w, stripeBytes)
+//	f.Fill(k, p[:slot.Take], &w, nowNS, stripeBytes)
 //
 //	sealed := f.Seal(f.Mark(), true, session) // fsync
 //	...                                     // the caller puts them, and calls SetLocation
@@ -26,14 +27,25 @@
 // A chunk is a contiguous run of dirty bytes, at most one stripe long. A later chunk covers an
 // earlier one. Its [Mode] says where it belongs in the file, and whether its writer has returned.
 //
+// A chunk is appended if all its bytes were written with O_APPEND. It floats if it belongs at the
+// end of the file, wherever that is at its commit. An appended chunk does not float while its
+// session holds the exclusive lease, because then nobody else can move the end.
+//
 // To put a chunk is to store its bytes: as stripes on the servers, or as an inline extent that
 // travels in the commit. A commit is the command that then makes the file refer to them. A file has
 // at most one commit at a time.
 //
 // A session is the client's registration with the cluster. Dirty data belongs to one session, and
-// is lost with it. The exclusive lease lets a session defer attribute changes too. An absence is an
-// outage so long that other clients have stopped waiting for that lease. A fence drops the changes
-// of a user who has lost a lock during an absence.
+// is lost with it. The exclusive lease lets a session defer attribute changes too. A range lease
+// covers a part of a file that several clients write, and a chunk under one is ranged. The leader
+// recalls a lease when another client needs it, and the holder then commits and returns it.
+//
+// An absence is an outage so long that other clients have stopped waiting for a lease. A fence
+// drops the changes of a user who has lost a lock during an absence, and reports that loss itself.
+//
+// To salvage a lost chunk is to copy it to the client's recovery directory. A queued copy is a small
+// copy_file_range whose chunk borrows the stripes of its source. A rename of a closed file is
+// queued until the file's data is committed; such changes of names are said to wait for the file.
 //
 // # The states of a chunk
 //
@@ -46,40 +58,43 @@
 //	          v                       | (a queued copy)
 //	+----> Sealed                     |
 //	|         |                       |
-//	|         | PutDone               |
-//	|         v                       |
-//	|      Stored <-------------------+
-//	|       |   ^
-//	| Begin |   | Finish: Moved, Withdrawn, or Superseded for appended data
-//	|       v   |
-//	+---- Committing
-//	Finish:   |
-//	PutAgain  | Finish: Committed, or any outcome that loses it
-//	          v
-//	       (freed)
+//	| Finish: | PutDone               |
+//	| put     v                       |
+//	+----- Stored <-------------------+
+//	again   |   ^  \
+//	  Begin |   |   +--> (freed)  Finish: committed or lost
+//	        v   | Finish
+//	     Committing
 //
-// A chunk can leave the file in any state: its put fails, its file is deleted, its session ends,
-// or its user is fenced. An open or stored chunk is then freed at once. A put or a commit may still
-// be reading a sealed or committing one, so that becomes Dropped, and PutDone or Finish frees it.
+//	Sealed, Committing --removed--> Dropped --PutDone, Finish--> (freed)
+//	Open, Stored       --removed--> (freed)
+//
+// A chunk can be removed in any state: its put fails, its file is deleted, its session ends, or its
+// user is fenced. A put or a commit may still be reading a sealed or committing one, so that keeps
+// its buffer, as Dropped, until they end.
 //
 // # When a commit is refused
 //
-// [Commit.Outcome] maps the error to an [Outcome], and [File.Finish] acts on that. Their comments
-// give the reasons.
+// [Commit.Outcome] maps the error to an [Outcome]. [File.Finish] makes the commit's chunks Stored,
+// and then acts on the outcome. Their comments give the reasons.
 //
-//	outcome     the commit's chunks        later chunks   its attribute changes
-//	Committed   freed                      stay           done
-//	PutAgain    sealed, and put again      stay           deferred again
-//	Moved       stored, at the new end     stay           deferred again
-//	Withdrawn   stored, unless abandoned   the same       (it has none)
-//	Lost        lost                       stay           deferred again; lost without chunks
-//	LeaseLost   lost                       stay           lost, with all later ones
-//	Superseded  lost; Moved if all chunks  lost; or they  lost, with all later ones;
-//	            were appended              follow         or deferred again
-//	Fenced      freed                      stay           done; the fence reported all of it
+//	outcome             the commit's chunks     later chunks            its attribute changes
+//	Committed           freed                   stay                    done
+//	PutAgain            put again               stay                    deferred again
+//	Moved               moved to the new end    stay                    deferred again
+//	Withdrawn           dropped if abandoned    dropped if abandoned    (it has none)
+//	Withdrawn, split    dropped, or put again   dropped if abandoned    (it has none)
+//	Lost, with chunks   lost                    stay                    deferred again
+//	Lost, without       (it has none)           stay                    lost
+//	LeaseLost           lost                    stay                    lost, with all later ones
+//	Superseded, a log   float                   float                   deferred again
+//	Superseded, others  lost                    lost                    lost, with all later ones
+//	Fenced              freed                   stay                    lost to the fence
 //
-// A commit that starts with a deferred truncation loses all later chunks and changes too if it is
-// Lost or LeaseLost. Split is the one outcome that the caller handles by itself.
+// A log is a file that still has a name, whose chunks are all appended, and whose commit did not
+// float yet. A commit that starts with a deferred truncation loses its own attribute changes, and
+// all later chunks and changes, if it is Lost or LeaseLost. Split is the one outcome that the caller
+// handles by itself.
 //
 // # Attribute changes
 //

@@ -30,7 +30,7 @@ type Env interface {
 	// Salvage is called with a lost chunk while its bytes are still there. Lose follows.
 	Salvage(k *Chunk, cause error)
 	// Lose reports that accepted changes will never be committed. Later changes of names that wait
-	// for the file's data must fail.
+	// for the file's data must fail. One event may report the same cause several times.
 	Lose(cause error)
 	// ReleaseNames lets the changes of names that wait for the file go ahead. It may precede Lose.
 	ReleaseNames()

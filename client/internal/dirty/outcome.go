@@ -76,11 +76,14 @@ type Reply struct {
 	Err error
 	// Fenced is set if a fence has marked the commit. The fence has reported the loss.
 	Fenced bool
-	// Size is the committed size of the file. For Moved, the caller must have fetched it again.
+	// Size is the committed size of the file, to which floating chunks are moved. For Moved, the
+	// caller must have fetched it again, or the next commit would be refused in the same way.
 	Size uint64
 	// Unlinked is set if this client has removed the file's last name.
 	Unlinked bool
-	// Unwanted is set if this client is deleting the file, so that superseded data is no loss.
+	// Unwanted is set if this client is deleting the file, so that superseded data is no loss. A
+	// removal in flight sets only this. An unlinked file is still wanted if a queued change needs its
+	// data first.
 	Unwanted bool
 }
 
@@ -114,6 +117,7 @@ func (f *File) Finish(env Env, c *Commit, r Reply) Followup {
 
 	switch outcome {
 	case Committed:
+		// Stored -> freed. The committed file has the bytes now, so there is no loss to report.
 		f.removeBatch(env, live, nil)
 		if c.empties {
 			f.attrs.emptied = false
@@ -254,8 +258,11 @@ func (f *File) superseded(env Env, c *Commit, live []*Chunk, r Reply) Followup {
 		for _, k := range f.chunks {
 			k.key.Mode = k.key.Mode.floating()
 		}
+		// The offset is only a guess, and the same for all. Each floating chunk gets a commit of its
+		// own, which the leader refuses as Moved until the offset is right.
 		moveTo(live, r.Size)
 		if c.hasAttrs {
+			// Nothing is sealed for them: they go with their last chunk, or at the next flush.
 			f.attrs.requeue(f.mtimeNS)
 		}
 		return Nothing
