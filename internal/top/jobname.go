@@ -14,8 +14,8 @@ const MaxJobName = 128
 var podDir = regexp.MustCompile(`[-/]pod([0-9a-f]{8}(?:[-_]?[0-9a-f]{4}){3}[-_]?[0-9a-f]{12})(?:\.slice)?(?:/[^/]*|$)`)
 
 // JobName returns the job of a thread, given the content of /proc/TID/cgroup. In the order of
-// precedence, that is "SCHEDULER:ID", "pod:UID/SCHEDULER:ID", "pod:UID", "unit:NAME", "cgroup:PATH",
-// or OtherJobs if the content is empty. The name is users' text.
+// precedence, that is "SCHEDULER:ID", "pod:UID/SCHEDULER:ID", "pod:UID", "unit:NAME",
+// "cgroup:PATH", or OtherJobs if the content is empty. The name is users' text.
 func (p JobPatterns) JobName(cgroups string) string {
 	var jobInPod, pod, unit, other string
 	for line := range strings.Lines(cgroups) {
