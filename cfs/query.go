@@ -184,6 +184,9 @@ type Query struct {
 	// WithACLs adds ACLs to the attributes in the answer to QueryLookup, QueryGetAttr, QueryGetXattr
 	// and QueryReadDir. An older server ignores it.
 	WithACLs bool
+	// KeepAhead makes the session also keep the files that are opened ahead (see Ino.Kept). An older
+	// server ignores it.
+	KeepAhead bool
 	// ExportRoot, if set, extends QueryLookup and QueryReadDir to a directory's past in the
 	// snapshots of its ancestors. A lookup is Access unless Cred may search the path in the
 	// snapshot, and that path lies within this directory. The answer is not leased.
@@ -287,6 +290,8 @@ type Freed struct {
 type Opened struct {
 	Attr    Attr
 	Extents []Extent
+	// Kept is set if the session also keeps the file, as Query.KeepAhead has asked.
+	Kept bool
 }
 
 // Answer is the result of a Query. More is set if a listing continues after its last entry.

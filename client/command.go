@@ -221,6 +221,7 @@ func (c *Client) askWithLeases(ctx context.Context, q *cfs.Query) (*cfs.Answer, 
 	st := c.leases.State()
 	q.Session, q.Epoch = st.Session, st.Epoch
 	q.WithACLs = c.wantsACLs(q)
+	q.KeepAhead = c.keeps.used.Load()
 	a, err := c.ask(ctx, q)
 	g := metacache.Grant{LeaseGen: st.LeaseGen, Clock: asked}.If(a != nil && a.Leased && st.Epoch != 0)
 	if q.WithACLs && a != nil {

@@ -139,6 +139,9 @@ func (c *Client) keepAhead(a *cfs.Answer, g metacache.Grant, left uint64) {
 			o.Extents = []cfs.Extent{} // there are none, and that is known
 		}
 		c.cache.PutOpen(o.Attr.Ino, metacache.Open{Gen: o.Attr.Gen, Extents: o.Extents, Grant: g})
+		if o.Kept {
+			c.cache.PutKept(o.Attr.Ino, g)
+		}
 		if o.Attr.Size <= left && !c.frontEnd.hasCopy(&o.Attr) {
 			wanted = append(wanted, o.Extents...)
 			left = left - o.Attr.Size + inlineOf(o.Extents)

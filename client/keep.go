@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -94,6 +95,9 @@ func (c *Client) probeKept(i cfs.Ino) wire.AckKind {
 type keptFiles struct {
 	mu    sync.Mutex // no other lock is taken under it
 	files map[cfs.Ino]*keptFile
+	// used is set by the first Keep. From then on the files that are opened ahead are registered as
+	// kept too, which spares their Keep its query.
+	used atomic.Bool
 }
 
 type keptFile struct {
@@ -107,6 +111,7 @@ func (t *keptFiles) add(i cfs.Ino) (_ *keptFile, registered bool) {
 	defer t.mu.Unlock()
 	if t.files == nil {
 		t.files = map[cfs.Ino]*keptFile{}
+		t.used.Store(true)
 	}
 	k := t.files[i]
 	if k == nil {

@@ -1,6 +1,8 @@
 package client_test
 
 import (
+	"os"
+	"strconv"
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -81,6 +83,41 @@ func TestRemovedFileCannotBeKeptAgain(t *testing.T) {
 			_, err := c.Keep(t.Context(), ino)
 			wantKind(t, err, cfs.Stale)
 			must(t, remover.SyncAll(t.Context()))
+		}
+	})
+}
+
+func TestFilesThatAreOpenedAheadAreKept(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		const files = 20
+		cl, ctx := newCluster(t, oneDevice), t.Context()
+		c, other := cl.mount(t), cl.mount(t)
+		for n := range files {
+			cl.existing(t, strconv.Itoa(n), cfs.ModeRegular|0o644)
+		}
+		queries := cl.countQueries()
+		var last cfs.Ino
+		for n := range files {
+			a, err := c.Lookup(ctx, cfs.RootIno, strconv.Itoa(n))
+			must(t, err)
+			last = a.Ino
+			defer keep(t, c, last)()
+			f, err := c.Open(ctx, last, os.O_RDONLY)
+			must(t, err)
+			must(t, f.Close(ctx))
+		}
+		if n := queries(cfs.QueryGetAttr); n > files/4 {
+			t.Errorf("keeping %d files that are read in turn took %d queries", files, n)
+		}
+
+		// A writer makes the leader drop the record of the plain open, so only the keep is left.
+		f, err := other.Open(ctx, last, os.O_WRONLY)
+		must(t, err)
+		must(t, f.Close(ctx))
+		must(t, other.Unlink(ctx, me, cfs.RootIno, strconv.Itoa(files-1)))
+		must(t, other.SyncAll(ctx))
+		if !cl.exists(last) {
+			t.Error("the removal has deleted a kept file")
 		}
 	})
 }

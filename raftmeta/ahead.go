@@ -60,6 +60,7 @@ func (l *leases) ahead(q *cfs.Query, next []cfs.Ino) (opened []cfs.Opened, err e
 	leased := opened[:0]
 	for k, n := range of {
 		if err == nil && !l.over() && l.t.Tell(&grants[n]) {
+			opened[k].Kept = q.KeepAhead && l.t.KeepQuietly(q.Session, next[n])
 			leased = append(leased, opened[k])
 		}
 	}

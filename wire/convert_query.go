@@ -18,7 +18,7 @@ func QueryToPB(q *cfs.Query) *wirepb.Query {
 		Uid: q.Cred.UID, Gid: q.Cred.GID, Groups: q.Cred.Groups, Enforce: q.Cred.Enforce,
 		Ahead: list(q.Ahead, func(i cfs.Ino) uint64 { return uint64(i) }), OpenListed: q.OpenListed,
 		Names: list(q.Names, nameToPB), Snapshot: q.Snapshot, Inos: list(q.Inos, func(i cfs.Ino) uint64 { return uint64(i) }),
-		Pgs: list(q.PGs, func(id cfs.PGID) uint32 { return uint32(id) }), WithAcls: q.WithACLs,
+		Pgs: list(q.PGs, func(id cfs.PGID) uint32 { return uint32(id) }), WithAcls: q.WithACLs, KeepAhead: q.KeepAhead,
 	}
 }
 
@@ -36,7 +36,7 @@ func QueryFromPB(m *wirepb.Query) (*cfs.Query, error) {
 	q := &cfs.Query{
 		Kind: cfs.QueryKind(r.narrow8("query kind", m.GetKind())), Ino: cfs.Ino(m.GetIno()), Dir: cfs.Ino(m.GetDir()),
 		Off: m.GetOff(), End: m.GetEnd(), Limit: m.GetLimit(), WithAttrs: m.GetWithAttrs(), ByCookie: m.GetByCookie(), RecallIdle: m.GetRecallIdle(),
-		ExportRoot: cfs.Ino(m.GetExportRoot()), WithACLs: m.GetWithAcls(),
+		ExportRoot: cfs.Ino(m.GetExportRoot()), WithACLs: m.GetWithAcls(), KeepAhead: m.GetKeepAhead(),
 		PG: cfs.PGID(m.GetPg()), Stripe: stripeID(m.GetStripeSession(), m.GetStripeCounter()),
 		Stripes: list(m.GetStripes(), stripeRefFromPB), BeforeNS: m.GetBeforeNs(),
 		Session: cfs.SessionID(m.GetSession()), Epoch: m.GetEpoch(), Open: m.GetOpen(), Write: m.GetWrite(), Lock: r.lock(m.GetLock()),
@@ -86,7 +86,7 @@ func AnswerToPB(a *cfs.Answer) *wirepb.Answer {
 		Sessions: list(a.Sessions, sessionToPB), Tokens: list(a.Tokens, func(t cfs.Token) *wirepb.Token { return TokenToPB(&t) }),
 		Enrolled: list(a.Enrolled, enrolledToPB),
 		Ahead: list(a.Ahead, func(o cfs.Opened) *wirepb.Opened {
-			return &wirepb.Opened{Attr: AttrToPB(&o.Attr), Extents: list(o.Extents, extentToPB)}
+			return &wirepb.Opened{Attr: AttrToPB(&o.Attr), Extents: list(o.Extents, extentToPB), Kept: o.Kept}
 		}),
 		Room: quotaToPB(cfs.Quota(a.Room)), Volumes: list(a.Volumes, volumeToPB), Snapshots: list(a.Snapshots, snapshotToPB),
 		Schedules: list(a.Schedules, scheduleToPB), Backups: list(a.Backups, backupToPB),
@@ -129,7 +129,7 @@ func AnswerFromPB(m *wirepb.Answer) (*cfs.Answer, error) {
 		Leased: m.GetLeased(), Shared: m.GetShared(), Lock: r.lock(m.GetLock()), Changes: list(m.GetChanges(), r.change), Consumers: list(m.GetConsumers(), r.consumer),
 		Sessions: list(m.GetSessions(), r.session), Tokens: list(m.GetTokens(), r.token), Enrolled: list(m.GetEnrolled(), r.enrolled),
 		Ahead: list(m.GetAhead(), func(o *wirepb.Opened) cfs.Opened {
-			return cfs.Opened{Attr: AttrFromPB(o.GetAttr()), Extents: list(o.GetExtents(), r.extent)}
+			return cfs.Opened{Attr: AttrFromPB(o.GetAttr()), Extents: list(o.GetExtents(), r.extent), Kept: o.GetKept()}
 		}),
 		Room: cfs.Room(quotaFromPB(m.GetRoom())), Volumes: list(m.GetVolumes(), r.volume), Snapshots: list(m.GetSnapshots(), r.snapshot),
 		Schedules: list(m.GetSchedules(), r.schedule), Backups: list(m.GetBackups(), r.backup),

@@ -1527,6 +1527,7 @@ type Query struct {
 	Pgs             []uint32               `protobuf:"varint,42,rep,packed,name=pgs,proto3" json:"pgs,omitempty"`
 	Sparse          bool                   `protobuf:"varint,43,opt,name=sparse,proto3" json:"sparse,omitempty"`
 	WithAcls        bool                   `protobuf:"varint,44,opt,name=with_acls,json=withAcls,proto3" json:"with_acls,omitempty"`
+	KeepAhead       bool                   `protobuf:"varint,45,opt,name=keep_ahead,json=keepAhead,proto3" json:"keep_ahead,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1865,6 +1866,13 @@ func (x *Query) GetSparse() bool {
 func (x *Query) GetWithAcls() bool {
 	if x != nil {
 		return x.WithAcls
+	}
+	return false
+}
+
+func (x *Query) GetKeepAhead() bool {
+	if x != nil {
+		return x.KeepAhead
 	}
 	return false
 }
@@ -3772,6 +3780,7 @@ type Opened struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Attr          *Attr                  `protobuf:"bytes,1,opt,name=attr,proto3" json:"attr,omitempty"`
 	Extents       []*Extent              `protobuf:"bytes,2,rep,name=extents,proto3" json:"extents,omitempty"`
+	Kept          bool                   `protobuf:"varint,3,opt,name=kept,proto3" json:"kept,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3818,6 +3827,13 @@ func (x *Opened) GetExtents() []*Extent {
 		return x.Extents
 	}
 	return nil
+}
+
+func (x *Opened) GetKept() bool {
+	if x != nil {
+		return x.Kept
+	}
+	return false
 }
 
 type Lock struct {
@@ -12505,7 +12521,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06failed\x18\x02 \x01(\rR\x06failed\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12/\n" +
 	"\aresults\x18\x04 \x03(\v2\x15.claudefs.wire.ResultR\aresults\x12\x16\n" +
-	"\x06leased\x18\x05 \x01(\bR\x06leased\"\xba\t\n" +
+	"\x06leased\x18\x05 \x01(\bR\x06leased\"\xd9\t\n" +
 	"\x05Query\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x10\n" +
@@ -12557,7 +12573,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\apassive\x18) \x01(\bR\apassive\x12\x10\n" +
 	"\x03pgs\x18* \x03(\rR\x03pgs\x12\x16\n" +
 	"\x06sparse\x18+ \x01(\bR\x06sparse\x12\x1b\n" +
-	"\twith_acls\x18, \x01(\bR\bwithAcls\"D\n" +
+	"\twith_acls\x18, \x01(\bR\bwithAcls\x12\x1d\n" +
+	"\n" +
+	"keep_ahead\x18- \x01(\bR\tkeepAhead\"D\n" +
 	"\x04Scan\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\x04R\x04done\x12\x14\n" +
@@ -12733,10 +12751,11 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06extent\x18\x03 \x01(\v2\x15.claudefs.wire.ExtentR\x06extent\"N\n" +
 	"\bMixedRow\x12*\n" +
 	"\x03row\x18\x01 \x01(\v2\x18.claudefs.wire.ExtentRowR\x03row\x12\x16\n" +
-	"\x06volume\x18\x02 \x01(\rR\x06volume\"b\n" +
+	"\x06volume\x18\x02 \x01(\rR\x06volume\"v\n" +
 	"\x06Opened\x12'\n" +
 	"\x04attr\x18\x01 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12/\n" +
-	"\aextents\x18\x02 \x03(\v2\x15.claudefs.wire.ExtentR\aextents\"\xae\x01\n" +
+	"\aextents\x18\x02 \x03(\v2\x15.claudefs.wire.ExtentR\aextents\x12\x12\n" +
+	"\x04kept\x18\x03 \x01(\bR\x04kept\"\xae\x01\n" +
 	"\x04Lock\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x14\n" +
