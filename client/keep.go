@@ -26,6 +26,9 @@ func (c *Client) Keep(ctx context.Context, i cfs.Ino) (release func(), err error
 	}
 	if !registered {
 		err = c.registerKeep(ctx, i)
+	} else if _, leased := c.local.attr(i); !leased {
+		// Another client may have taken the exclusive lease since the earlier Keep.
+		_, err = c.askKeep(ctx, i)
 	}
 	if err != nil {
 		release()
@@ -43,19 +46,29 @@ func (c *Client) registerKeep(ctx context.Context, i cfs.Ino) error {
 	}
 	attr, ok := c.local.keptAttr(i)
 	if !ok {
-		a, g, err := c.askLeased(ctx, &cfs.Query{Kind: cfs.QueryGetAttr, Ino: i, Open: true})
-		if err != nil {
+		var err error
+		if attr, err = c.askKeep(ctx, i); err != nil {
 			return err
 		}
-		attr = a.Attr
-		c.cache.PutAttr(&attr, g)
-		c.cache.PutKept(i, g)
 	}
-	if attr.Nlink == 0 && !c.keeps.holds(i) {
+	// A removal that overtakes the query may have found this keep, but has dropped the data that its
+	// client had buffered. The removal therefore counts as the earlier of the two.
+	if attr.Nlink == 0 {
 		return cfs.E("keep", cfs.Stale, nil)
 	}
 	c.noteRead(attr, time.Now(), true) // The gateway's client may read from its own cache.
 	return nil
+}
+
+// askKeep registers a keep with the leader, which first has the file's buffered data committed.
+func (c *Client) askKeep(ctx context.Context, i cfs.Ino) (cfs.Attr, error) {
+	a, g, err := c.askLeased(ctx, &cfs.Query{Kind: cfs.QueryGetAttr, Ino: i, Open: true})
+	if err != nil {
+		return cfs.Attr{}, err
+	}
+	c.cache.PutAttr(&a.Attr, g)
+	c.cache.PutKept(i, g)
+	return a.Attr, nil
 }
 
 // keptAttr returns the attributes of a file if the leader still has the record of an earlier Keep.
@@ -157,14 +170,6 @@ func (t *keptFiles) has(i cfs.Ino) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.files[i] != nil
-}
-
-// holds reports whether a kept file has been adopted.
-func (t *keptFiles) holds(i cfs.Ino) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	k := t.files[i]
-	return k != nil && k.orphan != nil
 }
 
 func (t *keptFiles) isEmpty() bool {

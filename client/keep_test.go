@@ -121,3 +121,32 @@ func TestFilesThatAreOpenedAheadAreKept(t *testing.T) {
 		}
 	})
 }
+
+func TestKeptFileHasTheDataThatItsRemoverHadBuffered(t *testing.T) {
+	for name, keptBefore := range map[string]bool{"first keep": false, "second keep": true} {
+		runInBubble(t, name, func(t *testing.T) {
+			cl, ctx := newCluster(t, oneDevice), t.Context()
+			c, writer := cl.mount(t), cl.mount(t, writeBehind)
+			ino := cl.existing(t, "f", cfs.ModeRegular|0o644)
+			if keptBefore {
+				defer keep(t, c, ino)()
+			}
+			f := open(t, writer, "f", os.O_WRONLY)
+			_, err := f.Write(ctx, []byte("data"), 0)
+			must(t, err)
+			must(t, f.Close(ctx))
+
+			defer keep(t, c, ino)()
+			must(t, writer.Unlink(ctx, me, cfs.RootIno, "f"))
+			must(t, writer.SyncAll(ctx))
+
+			f, err = c.Open(ctx, ino, os.O_RDONLY)
+			must(t, err)
+			got := make([]byte, 4)
+			if n, err := f.Read(ctx, got, 0); string(got[:n]) != "data" {
+				t.Errorf("the kept file has %q (%v)", got[:n], err)
+			}
+			must(t, f.Close(ctx))
+		})
+	}
+}

@@ -123,6 +123,11 @@ func (s *asked) opens() bool {
 	return s.q.Open && s.q.Kind == cfs.QueryExtents && s.q.Session != 0
 }
 
+// keeps reports whether the query makes its session keep an inode (see cfs.Ino.Kept).
+func (s *asked) keeps() bool {
+	return s.q.Open && s.q.Kind == cfs.QueryGetAttr && s.q.Session != 0
+}
+
 // register takes the leases that are known before the state is read, and the inode as open.
 func (s *asked) register(ctx context.Context) (opened bool, err error) {
 	l, q := s.l, s.q
@@ -142,7 +147,7 @@ func (s *asked) register(ctx context.Context) (opened bool, err error) {
 			return opened, err
 		}
 	}
-	if q.Open && q.Kind == cfs.QueryGetAttr && q.Session != 0 {
+	if s.keeps() {
 		if err := s.keep(ctx); err != nil {
 			return false, err
 		}
@@ -203,7 +208,8 @@ func (s *asked) read() error {
 			}
 			fallthrough
 		case cfs.QueryGetAttr:
-			if s.a.Attr.IsRegular() {
+			// A report is not enough for a keep: the owner drops its buffered data if it removes the file.
+			if s.a.Attr.IsRegular() && !s.keeps() {
 				kind = lease.Report
 			}
 		case cfs.QueryReadDir:
