@@ -199,6 +199,29 @@ func TestS3GatewayRefusesDeleteObjectsAsAWhole(t *testing.T) {
 	}
 }
 
+// The last requests wait for longer than a single change may.
+func TestS3GatewayQueuesDeleteObjects(t *testing.T) {
+	withS3Gateway(t, func(r *run, g s3Gateway) {
+		names := make([]string, crowdSize)
+		crowd(func(i int) {
+			names[i] = fmt.Sprint(i)
+			r.must(g.putObject(names[i], nil))
+		})
+		r.sites[0].limitGateway(admin.RateLimit{Ops: crowdSize / 10})
+		var requests sync.WaitGroup
+		start := time.Now()
+		for keys := range slices.Chunk(names, crowdSize/8) {
+			requests.Go(func() {
+				if response, err := g.deleteObjects(keys...); err != nil || strings.Contains(response, "<Error>") {
+					r.violated("got %.200q and %v after %v", response, err, time.Since(start))
+				}
+			})
+			time.Sleep(time.Millisecond)
+		}
+		requests.Wait()
+	})
+}
+
 func TestS3GatewayAdmitsBursts(t *testing.T) {
 	withGateway(t, bucket, func(r *run, machine gateway) {
 		r.forbidOverload()

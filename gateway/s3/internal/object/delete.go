@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -19,12 +20,20 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/expiry"
 )
 
-// maxConcurrentDeletes bounds the keys of one request that are being deleted. Concurrent commands
-// share Raft commits.
-const maxConcurrentDeletes = 32
+const (
+	// maxConcurrentDeletes bounds the keys of one request that are being deleted. Concurrent commands
+	// share Raft commits.
+	maxConcurrentDeletes = 32
+	// batchPatience is how long an overloaded gateway keeps a DeleteObjects waiting before it refuses
+	// it. Each batch ahead of it has up to 1,000 steps, so the wait of one step would use up a client's
+	// few attempts. It is half of the usual timeout of clients.
+	batchPatience = 30 * time.Second
+	batchPause    = 100 * time.Millisecond
+)
 
 type deleteConditions = backend.ObjectDeletePreconditions
 
@@ -61,13 +70,14 @@ func (s *Store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (o
 	paths, errs := make([]*keyspace.Path, len(objects)), make([]error, len(objects))
 	g, refused := errgroup.WithContext(ctx)
 	g.SetLimit(maxConcurrentDeletes)
+	start := time.Now()
 	for i, o := range objects {
 		g.Go(func() error {
 			if refused.Err() != nil {
 				return context.Cause(refused)
 			}
 			if errs[i] = checkVersion(o.VersionId); errs[i] == nil {
-				errs[i] = runStep(ctx, func(ctx context.Context) (err error) {
+				errs[i] = runBatchStep(ctx, start, func(ctx context.Context) (err error) {
 					paths[i], err = remove(ctx, b, aws.ToString(o.Key), deleteConditions{
 						IfMatch: o.ETag, IfMatchLastModTime: o.LastModifiedTime, IfMatchSize: o.Size,
 					})
@@ -107,6 +117,21 @@ func (s *Store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (o
 		out.Deleted = append(out.Deleted, types.DeletedObject{Key: o.Key, VersionId: o.VersionId})
 	}
 	return out, nil
+}
+
+// runBatchStep is runStep for one key of a request that began at start. Under overload it waits
+// again after a refusal, which keeps the request's place ahead of newer ones.
+func runBatchStep(ctx context.Context, start time.Time, step func(context.Context) error) error {
+	for {
+		err := runStep(ctx, step)
+		if !errors.Is(err, contact.ErrOverloaded) || time.Since(start) >= batchPatience {
+			return err
+		}
+		// A full queue refuses at once.
+		if ctxtime.Sleep(ctx, batchPause) != nil {
+			return err
+		}
+	}
 }
 
 // pruneAll prunes the directories of paths, of which some may be nil. It goes level by level,
