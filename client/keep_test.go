@@ -127,25 +127,41 @@ func TestKeptFileHasTheDataThatItsRemoverHadBuffered(t *testing.T) {
 		runInBubble(t, name, func(t *testing.T) {
 			cl, ctx := newCluster(t, oneDevice), t.Context()
 			c, writer := cl.mount(t), cl.mount(t, writeBehind)
-			ino := cl.existing(t, "f", cfs.ModeRegular|0o644)
+			// In a directory of its own, the writer queues the removal without asking the leader.
+			dir, err := writer.Create(ctx, me, cfs.RootIno, "d", cfs.ModeDir|0o755, 0, "", true)
+			must(t, err)
+			var others []cfs.Ino
+			for n := range 5 {
+				others = append(others, untar(t, writer, dir.Ino, strconv.Itoa(n), nil))
+			}
+			ino := untar(t, writer, dir.Ino, "f", []byte("old"))
+			must(t, writer.SyncAll(ctx))
 			if keptBefore {
 				defer keep(t, c, ino)()
+				// A run of changes earns the writer the lease that this keep has recalled.
+				for _, i := range append(others, ino) {
+					must(t, client.ReturnLease(ctx, writer, i))
+					_, err := writer.GetAttr(ctx, i)
+					must(t, err)
+					_, err = writer.SetAttr(ctx, me, i, cfs.SetMode, cfs.Attr{Mode: 0o644})
+					must(t, err)
+				}
 			}
-			f := open(t, writer, "f", os.O_WRONLY)
-			_, err := f.Write(ctx, []byte("data"), 0)
+			if !client.HoldsExclusive(writer, ino) {
+				t.Fatal("the writer has no exclusive lease")
+			}
+			f, err := writer.Open(ctx, ino, os.O_WRONLY)
 			must(t, err)
+			write(t, f, []byte("data"), 0)
 			must(t, f.Close(ctx))
 
 			defer keep(t, c, ino)()
-			must(t, writer.Unlink(ctx, me, cfs.RootIno, "f"))
+			must(t, writer.Unlink(ctx, me, dir.Ino, "f"))
 			must(t, writer.SyncAll(ctx))
 
 			f, err = c.Open(ctx, ino, os.O_RDONLY)
 			must(t, err)
-			got := make([]byte, 4)
-			if n, err := f.Read(ctx, got, 0); string(got[:n]) != "data" {
-				t.Errorf("the kept file has %q (%v)", got[:n], err)
-			}
+			same(t, "the kept file", readAll(t, f, 4096), []byte("data"))
 			must(t, f.Close(ctx))
 		})
 	}
