@@ -180,7 +180,7 @@ test-rest: ## run the tests that make test-all adds to make test
 
 .PHONY: acceptance
 acceptance: deps build ## the long tests: rolling upgrade, faults, linearizability, device crashes, NVMe and older kernels in a VM
-	@$(MAKE) faults $(if $(filter short,$(ACCEPTANCE)),,test-restricted log devices dev-test race-slow sim-check takeovers scale-clients scale-namespace s3-clients backup-test smbtorture smb-client smb-chroot aws-test churn)
+	@$(MAKE) faults $(if $(filter short,$(ACCEPTANCE)),,test-restricted log devices dev-test race-slow sim-check takeovers scale-clients scale-namespace s3-clients patience backup-test smbtorture smb-client smb-chroot aws-test churn)
 
 .PHONY: gate
 gate: deps build ## measure against perf/targets/ci: fail on a missed limit or floor, print each missed target
@@ -335,12 +335,22 @@ scale-namespace: deps build ## compare lookups among 10,000,000 inodes with an e
 	@echo "== 10,000,000 inodes"
 	bin/cfs-perf gate --profile scale
 
+# This installs current S3 clients into bin/s3-clients, or else skips the rest of its command.
+S3_CLIENTS = command -v micromamba >/dev/null || { echo "skipped: micromamba is not installed, and Debian's clients are too old"; exit 0; }; \
+  bin/s3-clients/bin/python -c 'import pyarrow, s3fs' 2>/dev/null || micromamba create -q -y -p "$(CURDIR)/bin/s3-clients" --override-channels -c conda-forge awscli boto3 rclone pyarrow 's3fs>=2024'
+
 .PHONY: s3-clients
 s3-clients: deps ## run awscli, boto3, rclone, pyarrow and s3fs from conda-forge against the S3 gateway (as root; skipped without micromamba)
 	@echo "== S3 clients"
-	@command -v micromamba >/dev/null || { echo "skipped: micromamba is not installed, and Debian's clients are too old"; exit 0; }; \
-	  bin/s3-clients/bin/python -c 'import pyarrow, s3fs' 2>/dev/null || micromamba create -q -y -p "$(CURDIR)/bin/s3-clients" --override-channels -c conda-forge awscli boto3 rclone pyarrow 's3fs>=2024'; \
+	@$(S3_CLIENTS); \
 	  cd test/s3 && CGO_ENABLED=0 $(TEST) -v -timeout 30m -run '^TestS3Clients$$' -args -s3.clients "$(CURDIR)/bin/s3-clients/bin"
+
+.PHONY: patience
+patience: deps deps-vm smb ## check the manual's table of outages and overload with the real client of every front end (as root; needs micromamba)
+	@hack/deps.sh smb
+	@echo "== clients in outages and under overload"
+	@$(S3_CLIENTS); \
+	  cd test/clients && CGO_ENABLED=0 $(TEST) -v -timeout 30m -args -patience.kernel $(firstword $(CFS_VM_KERNELS) 6.1) -patience.python "$(CURDIR)/bin/s3-clients/bin/python"
 
 .PHONY: backup-test
 backup-test: deps ## destroy a cluster and restore it from a bucket with the program RESTIC, or else conda-forge's restic (as root)
