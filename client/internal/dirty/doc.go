@@ -43,8 +43,8 @@
 // An absence is an outage so long that other clients have stopped waiting for a lease. A fence
 // drops the changes of a user who has lost a lock during an absence, and reports that loss itself.
 //
-// To salvage a lost chunk is to copy it to the client's recovery directory. A queued copy is a small
-// copy_file_range whose chunk borrows the stripes of its source. A rename of a closed file is
+// To salvage a lost chunk is to copy it to the client's recovery directory. A queued copy is a
+// small copy_file_range whose chunk borrows the stripes of its source. A rename of a closed file is
 // queued until the file's data is committed; such changes of names are said to wait for the file.
 //
 // # The states of a chunk
@@ -93,8 +93,8 @@
 //
 // A log is a file that still has a name, whose chunks are all appended, and whose commit did not
 // float yet. A commit that starts with a deferred truncation loses its own attribute changes, and
-// all later chunks and changes, if it is Lost or LeaseLost. Split is the one outcome that the caller
-// handles by itself.
+// all later chunks and changes, if it is Lost or LeaseLost. Split is the one outcome that the
+// caller handles by itself.
 //
 // # Attribute changes
 //
