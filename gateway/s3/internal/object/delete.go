@@ -29,8 +29,8 @@ const (
 	// share Raft commits.
 	maxConcurrentDeletes = 32
 	// batchPatience is how long an overloaded gateway keeps a DeleteObjects waiting before it refuses
-	// it. Each batch ahead of it has up to 1,000 steps, so the wait of one step would use up a client's
-	// few attempts. It is half of the usual timeout of clients.
+	// it. Each batch ahead of it has up to 1,000 steps, so refusals after the wait of one step would
+	// use up a client's few attempts. It is half of the usual timeout of clients.
 	batchPatience = 30 * time.Second
 	batchPause    = 100 * time.Millisecond
 )
