@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"testing"
 
+	"golang.org/x/sync/errgroup"
+
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -66,6 +68,28 @@ func BenchmarkWrite(b *testing.B) {
 	if err := f.Close(context.Background()); err != nil {
 		b.Fatal(err)
 	}
+}
+
+// BenchmarkThreadsWriteOneFile has four threads, of which each writes its own part of a file.
+func BenchmarkThreadsWriteOneFile(b *testing.B) {
+	const threads, partBytes = 4, 16 << 20
+	cl := newCluster(b, sixDevices).withoutHooks()
+	f := create(b, cl.mount(b), "f")
+	p := randomBytes(1, 1<<20)
+	b.SetBytes(threads * partBytes)
+	for b.Loop() {
+		var g errgroup.Group
+		for part := range uint64(threads) {
+			g.Go(func() (err error) {
+				for off := 0; off < partBytes && err == nil; off += len(p) {
+					_, err = f.Write(b.Context(), p, part*partBytes+uint64(off))
+				}
+				return err
+			})
+		}
+		must(b, g.Wait())
+	}
+	must(b, f.Close(context.Background()))
 }
 
 // BenchmarkCreateClose makes small files: a create and a commit each.

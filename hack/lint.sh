@@ -44,7 +44,7 @@ lint_go() {
 # compiled prints the Go files of the current build configuration, with the given build flags.
 compiled() {
   local list format=''
-  for list in GoFiles TestGoFiles XTestGoFiles; do
+  for list in GoFiles CgoFiles TestGoFiles XTestGoFiles; do
     format+="{{range .$list}}{{\$.Dir}}/{{println .}}{{end}}"
   done
   go list "$@" -f "$format" ./... | cut -c "$((${#PWD} + 2))-" | sort

@@ -7,7 +7,7 @@ import "github.com/claudefs/claudefs/cfs"
 type variant uint8
 
 const (
-	noVariant variant = iota
+	_ variant = iota // A row that names no variant must not match one by accident.
 
 	resizes          // a setattr or merge that sets the size
 	recordsRead      // a setattr that only advances the access time
@@ -26,8 +26,6 @@ const (
 	hasVolumeFlags   // a scratch or inheriting volume
 	limitsMounted    // a schedule with a MountedLimit
 	takesService     // see Service
-
-	variantEnd
 )
 
 // matches reports whether op is of the variant.
