@@ -30,9 +30,9 @@ func chunkOf(k *dirty.Chunk) *chunk { return k.Value.(*chunk) }
 func dirtySession(s *session.Session) dirty.Session { return dirty.Session{ID: s.ID, Value: s} }
 
 // together divides chunks into the sets that are put together. Those that could be inline form one
-// set, and each of the others is alone.
+// set, and each of the others is alone. The sets take over the slice.
 func together(chunks []*dirty.Chunk) (sets [][]*dirty.Chunk) {
-	var small []*dirty.Chunk
+	small := chunks[:0]
 	for _, k := range chunks {
 		if k.Len() <= cfs.MaxInline {
 			small = append(small, k)

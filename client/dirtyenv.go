@@ -1,6 +1,7 @@
 package client
 
 import (
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/client/internal/dirty"
@@ -33,7 +34,7 @@ func (e dirtyEnv) PutAgain(chunks []*dirty.Chunk) {
 	for _, k := range chunks {
 		chunkOf(k).settle()
 	}
-	for _, set := range together(chunks) {
+	for _, set := range together(slices.Clone(chunks)) {
 		c.wg.Go(func() {
 			// The map that has ended the epoch may be newer than this client's.
 			if err := c.maps.Refresh(c.ctx); err != nil {
