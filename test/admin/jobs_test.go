@@ -96,5 +96,5 @@ func (v *volumeTest) jobs() {
 		t.Errorf("the job's own totals on the second mount: %s: %v", out, err)
 	}
 	harness.WantText(t, harness.Shell(t, v.a, fmt.Sprint(harness.Binary(t), " stats --job slurm:1")), "Not counted")
-	harness.WantText(t, harness.Shell(t, v.a, fmt.Sprint(harness.Binary(t), " stats --job slurm:4")), " 0 operations")
+	harness.WantText(t, harness.Shell(t, v.a, fmt.Sprint(harness.Binary(t), " stats --job slurm:4")), "does not know job slurm:4")
 }
