@@ -55,18 +55,28 @@ func (t *Table) Begin(c *Change, id cfs.SessionID, look bool, keys []Key, now ti
 	t.Add(c, keys, now)
 }
 
-// Add adds keys to a change. True says that it is not Ordered any more: another is acquiring one of the directories, and
-// when that has ended what the change has found is to be looked at again.
+// Add adds keys to a change. It returns true if the change is no longer Ordered, because another is
+// acquiring one of the inodes. The caller must then wait for that, look again, and repeat the call.
 func (t *Table) Add(c *Change, keys []Key, now time.Duration) (again bool) {
+	defer t.audit()
 	follows := len(c.follows)
 	for _, k := range keys {
-		t.add(c, k, now)
+		if k.Kind != Open {
+			t.add(c, k, now)
+		}
+	}
+	if len(c.follows) > follows {
+		// The change will have to recall the new owner, which registers its opens before it returns
+		// the lease. A pending Open key would make that wait for this change, and so deadlock.
+		return true
+	}
+	for _, k := range keys {
 		if k.Kind == Open {
+			t.add(c, k, now)
 			t.addKeepers(c, k.Ino, now)
 		}
 	}
-	t.audit()
-	return len(c.follows) > follows
+	return false
 }
 
 // Take has a change, which is Ordered and touches nothing that others own, acquire the exclusive lease of a directory:

@@ -93,6 +93,32 @@ func TestFileIsTakenOnlyIfKnownToBeClosed(t *testing.T) {
 	}
 }
 
+func TestNewOwnerCanRegisterAnOpenThatARemovalWaitsFor(t *testing.T) {
+	tab := newFileTable(t)
+	var acquisition, removal Change
+	tab.Begin(&acquisition, 1, false, nil, 0)
+	tab.ReachFile(&acquisition, cachedFile, 0)
+	tab.answer(2, Dropped, Closed)
+	tab.answer(3, Dropped, Closed)
+	if !acquisition.Leave() || !tab.TakeFile(&acquisition, cachedFile, 0) {
+		t.Fatal("the file was not taken")
+	}
+	victim := []Key{{Kind: Open, Ino: cachedFile}, {Kind: Attr, Ino: cachedFile}}
+	tab.Begin(&removal, 2, true, nil, 0)
+	if !tab.Add(&removal, victim, 0) {
+		t.Fatal("the removal does not wait for the acquisition")
+	}
+	tab.End(&acquisition)
+
+	var open Wait
+	if _, waits := tab.Opening(&open, 1, cachedFile, false, 0); waits {
+		t.Fatal("the owner's open waits for the removal, which waits for the owner's lease")
+	}
+	if tab.Add(&removal, victim, 0) || removal.Leave() {
+		t.Error("the removal does not ask the former owner whether the file is open")
+	}
+}
+
 func TestQuietUntilAWriterIsActive(t *testing.T) {
 	tab := newFileTable(t)
 	tab.Opening(new(Wait), 1, cachedFile, true, 0)
