@@ -15,6 +15,8 @@ import (
 
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/cluster/proxy"
+	"github.com/claudefs/claudefs/internal/mountinfo"
+	"github.com/claudefs/claudefs/internal/mountkeep"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/test/internal/harness"
@@ -88,9 +90,18 @@ func awaitKernelStack(t *testing.T, pid int, function string) {
 	testkit.Eventually(t, "a thread waits in "+function, func() bool { return strings.Contains(stacks(), function) }, stacks)
 }
 
+// isRecoverable reports whether a mount outlasts a crash of its daemon.
+func isRecoverable(t *testing.T, point string) bool {
+	t.Helper()
+	m, _, err := mountinfo.At(point)
+	must(t, err)
+	_, err = os.Stat(mountkeep.Dir(m.Dev))
+	return err == nil
+}
+
 // TestKilledInARecall kills a daemon while one of its threads is invalidating a dirty page and
 // waits in the kernel for the page's WRITE. The daemon must exit, and its mount must return
-// ENOTCONN.
+// ENOTCONN. If the kernel lets the signal end that wait, a recoverable mount stays for a new daemon.
 func TestKilledInARecall(t *testing.T) {
 	c := harness.Start(t, func(s *cluster.Spec) { s.Proxies = true })
 	blockData := harness.RequestBlocker(c, func(r proxy.Request) bool { return r.Bytes >= harness.PageBytes })
@@ -126,7 +137,18 @@ func TestKilledInARecall(t *testing.T) {
 			go func() { queued <- unix.Statfs(point, new(unix.Statfs_t)) }()
 			awaitKernelStack(t, os.Getpid(), "fuse_statfs")
 
+			killable := strings.Contains(harness.KernelStacks(daemon.Pid), "fuse_launder_folio_killable")
+			staysMounted := killable && isRecoverable(t, point)
 			endBy(t, daemon, unix.SIGKILL)
+			if staysMounted {
+				if len(queued) > 0 {
+					t.Errorf("the queued request did not wait for a new daemon: %v", <-queued)
+				}
+				// This aborts the connection. The mapping keeps the mount in place.
+				if err := unix.Unmount(point, unix.MNT_FORCE); !errors.Is(err, unix.EBUSY) {
+					t.Fatalf("a forced unmount returned %v, want EBUSY", err)
+				}
+			}
 			testkit.Eventually(t, "the queued request ends", func() bool { return len(queued) > 0 })
 			testkit.Eventually(t, "ENOTCONN", func() bool { return errors.Is(unix.Statfs(point, new(unix.Statfs_t)), unix.ENOTCONN) })
 			must(t, <-written)
