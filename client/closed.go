@@ -59,7 +59,8 @@ func (n *inode) markClosedLocked() bool {
 		n.truncated = false
 		defer n.writeBackLocked(m, false)
 	}
-	if d.IsDone(m) || n.gone || last >= 0 && n.closes[last].upTo == m {
+	hasBarrier := last >= 0 && n.closes[last].upTo == m
+	if d.IsDone(m) || n.gone || hasBarrier {
 		return false
 	}
 	risk := commitqueue.NeedsOthers

@@ -116,7 +116,8 @@ func (c *Client) retainContent(files []CachedContent, epoch uint64, deadline tim
 func (n *inode) retainContent(epoch uint64, asked metacache.Grant) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.errs.count > 0 || !n.dirty.IsEmpty() || n.writers > 0 && n.c.leases.MayBeAbsent() || n.c.cache.RecalledSince(n.ino, asked) {
+	mayWriteInAbsence := n.writers > 0 && n.c.leases.MayBeAbsent()
+	if n.errs.count > 0 || !n.dirty.IsEmpty() || mayWriteInAbsence || n.c.cache.RecalledSince(n.ino, asked) {
 		return false
 	}
 	n.state.KeepContent(epoch)

@@ -69,7 +69,8 @@ func (t *Table) begin(s *session.Session, o *lockOwner, op *cfs.Op) (keep, decid
 		grantable := t.cfg.Grantable(o.ino)
 		// The cluster refuses an invalid lock, knows the earlier session of a reclaim, and has the locks
 		// of the other kind.
-		if ops.IsLockTakeover(op) || l.Flock || l.Start > l.End || l.Kind != cfs.LockPosix && l.Kind != cfs.LockFlock {
+		knownKind := l.Kind == cfs.LockPosix || l.Kind == cfs.LockFlock
+		if ops.IsLockTakeover(op) || l.Flock || l.Start > l.End || !knownKind {
 			grantable = cfs.LockNone
 		}
 		t.mu.Lock()
