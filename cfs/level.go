@@ -64,9 +64,11 @@ const (
 	// LevelContainment gives each command one small budget for deleting rows. It adds fences of single
 	// users, deadlines of commands, services, Lock.Flock and CreatedIno.
 	LevelContainment
+	// LevelSafeguards adds claims that outlast the removal of their name.
+	LevelSafeguards
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelContainment
+	MaxLevel = LevelSafeguards
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.
