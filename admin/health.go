@@ -144,6 +144,7 @@ func (v *survey) runChecks() Health {
 	h.limit("backups", func() { h.checkBackups(v) })
 	h.checkReplication(v)
 	h.checkSchedules(v)
+	h.limit("purges", func() { h.checkPurges(v) })
 	h.checkRisks(v.State)
 	h.checkRebuildSpace(v.State)
 	h.checkLabels(v)

@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -21,8 +22,12 @@ const maxPurgeAge = 100 * 365 * 24 * time.Hour
 
 // PurgeOptions configures [Client.Purge].
 type PurgeOptions struct {
-	// OlderThan is the time without use from which a file is purged. It must be positive.
+	// OlderThan is the time without use from which a file is purged. It must be positive, and with
+	// Delete at least a day.
 	OlderThan time.Duration
+	// TreeDepth, if positive, keeps each directory that many levels below the purged one whole if
+	// anything in it is in use.
+	TreeDepth int
 	// Delete removes the files. Otherwise they are only listed.
 	Delete bool
 	// Accept has the reasons of the risks that do not prevent the removal, or "all".
@@ -30,6 +35,9 @@ type PurgeOptions struct {
 	// Exclude, if set, reports whether to leave out a file or a tree. It gets the names below the
 	// purged directory.
 	Exclude func(names []string) bool
+	// Verify, if set, is called before the first file is examined. An error of kind cfs.Usage or
+	// cfs.Denied is recorded as a refusal.
+	Verify func(context.Context) error
 	// Each, if set, is called for each file that is listed or removed. An error ends the purge.
 	Each func(PurgedFile) error
 	// Progress, if set, is called with the number of entries that have been examined.
@@ -70,14 +78,18 @@ type PurgeResult struct {
 	Kept    uint64      `json:"kept"`
 	Volumes []string    `json:"volumes"` // that it has not entered
 	Risks   []PurgeRisk `json:"risks"`
+	// KeptTrees counts the trees of PurgeOptions.TreeDepth that are in use, and stay whole.
+	KeptTrees uint64 `json:"kept_trees"`
+	// StoppedTrees has the trees that came into use after some of their files had been removed.
+	StoppedTrees []string `json:"stopped_trees"`
 }
 
 // Purge lists or removes the regular files below a directory whose access, modification, change and
 // birth times are all older than opt.OlderThan plus a day. It follows no link, enters no other
 // volume, and leaves the directories. It does not remove a file that a client has open.
 //
-// With opt.Delete, it stops with an error of kind cfs.Denied at a risk that is not accepted. The
-// result is not nil once the purge has begun, also after an error.
+// With opt.Delete, it stops with an error of kind cfs.Denied at a risk that is not accepted, and it
+// records the run as events. The result is not nil once the purge has begun, also after an error.
 func (c *Client) Purge(ctx context.Context, dir string, opt PurgeOptions) (*PurgeResult, error) {
 	accept, err := use.ParseReasons(opt.Accept)
 	if err != nil {
@@ -86,27 +98,58 @@ func (c *Client) Purge(ctx context.Context, dir string, opt PurgeOptions) (*Purg
 	if opt.OlderThan <= 0 || opt.OlderThan > maxPurgeAge {
 		return nil, cfs.Errorf("", cfs.Usage, "invalid age %v: want a positive one of up to 100 years", opt.OlderThan)
 	}
+	if opt.TreeDepth < 0 {
+		return nil, cfs.Errorf("", cfs.Usage, "invalid tree depth %d: must not be negative", opt.TreeDepth)
+	}
 	top, err := c.liveDir(ctx, dir)
 	if err != nil {
 		return nil, err
 	}
 	p := &purger{
 		c: c, opt: opt, top: top, accept: accept, users: map[uint32]*PurgeTotal{}, linked: map[cfs.Ino]int64{},
-		result: PurgeResult{Path: path.Clean(dir), Deleted: opt.Delete, Users: []PurgeTotal{}, Volumes: []string{}},
+		result: PurgeResult{Path: path.Clean(dir), Deleted: opt.Delete, Users: []PurgeTotal{}, Volumes: []string{}, StoppedTrees: []string{}},
+	}
+	var result *PurgeResult
+	if err = p.begin(ctx); err == nil {
+		result, err = &p.result, p.run(ctx)
+	}
+	if opt.Delete {
+		err = errors.Join(err, p.reportOutcome(ctx, err))
+	}
+	return result, err
+}
+
+// begin makes the checks that precede the first removal.
+func (p *purger) begin(ctx context.Context) error {
+	if p.opt.Delete && p.opt.OlderThan < use.MinAge {
+		return cfs.Errorf("", cfs.Usage, "not deleting with an age of %v: access times are exact only to a day, so give at least 1d", p.opt.OlderThan)
+	}
+	if p.opt.Verify != nil {
+		if err := p.opt.Verify(ctx); err != nil {
+			return err
+		}
 	}
 	// The first request has the clients commit their reads, so that the listing has them.
-	reply, _, err := p.request(ctx, nil)
+	reply, _, err := p.request(ctx, wirepb.Use_PURGE, nil)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	p.result.Before = time.Unix(0, reply.BeforeNs).UTC()
-	if err = p.walk(ctx, top.Ino, nil); err == nil {
-		err = p.removeBatch(ctx)
+	if !p.opt.Delete {
+		return nil
+	}
+	return p.report(ctx, wirepb.PurgeReport_STARTED, "files unused since "+p.result.Before.Format(time.RFC3339))
+}
+
+func (p *purger) run(ctx context.Context) error {
+	err := p.walk(ctx, p.top.Ino, nil)
+	if err == nil {
+		err = p.sendBatch(ctx)
 	}
 	for _, total := range slices.SortedFunc(maps.Values(p.users), compareTotals) {
 		p.result.Users = append(p.result.Users, *total)
 	}
-	return &p.result, err
+	return err
 }
 
 func compareTotals(a, b *PurgeTotal) int {
@@ -114,8 +157,8 @@ func compareTotals(a, b *PurgeTotal) int {
 }
 
 // request sends a batch, which may be empty, and records the risks in the reply.
-func (p *purger) request(ctx context.Context, files []*wirepb.PurgedFile) (_ *wirepb.UseReply, retried bool, err error) {
-	req := &wirepb.Use{Action: wirepb.Use_PURGE, Dir: uint64(p.top.Ino), AgeNs: int64(p.opt.OlderThan), Files: files}
+func (p *purger) request(ctx context.Context, action wirepb.Use_Action, files []*wirepb.PurgedFile) (_ *wirepb.UseReply, retried bool, err error) {
+	req := &wirepb.Use{Action: action, Dir: uint64(p.top.Ino), AgeNs: int64(p.opt.OlderThan), Files: files}
 	for _, reason := range p.accept {
 		req.Accept = append(req.Accept, uint32(reason))
 	}

@@ -43,6 +43,9 @@ type purger struct {
 	// that its removal has caused.
 	linked map[cfs.Ino]int64
 	batch  []candidate
+	pass   treePass
+	// removed counts the names that have been listed or removed.
+	removed uint64
 }
 
 type candidate struct {
@@ -57,6 +60,13 @@ func (p *purger) walk(ctx context.Context, dir cfs.Ino, names []string) error {
 	if len(dirPath) > maxPurgedPath {
 		return nil
 	}
+	return p.eachEntry(ctx, dir, func(e cfs.Dirent) error {
+		return p.visit(ctx, candidate{dir, dirPath, e}, append(slices.Clip(names), e.Name))
+	})
+}
+
+// eachEntry calls fn for the entries of a directory, until it returns an error.
+func (p *purger) eachEntry(ctx context.Context, dir cfs.Ino, fn func(cfs.Dirent) error) error {
 	for q := (&cfs.Query{Kind: cfs.QueryReadDir, Dir: dir, Limit: purgePage, WithAttrs: true}); ; {
 		start := time.Now()
 		a, err := p.c.conn().Query(ctx, q)
@@ -68,7 +78,7 @@ func (p *purger) walk(ctx context.Context, dir cfs.Ino, names []string) error {
 		}
 		for i := 0; err == nil && i < len(a.Entries); i++ {
 			q.Name = a.Entries[i].Name
-			err = p.visit(ctx, candidate{dir, dirPath, a.Entries[i]}, append(slices.Clip(names), q.Name))
+			err = fn(a.Entries[i])
 		}
 		if err != nil || !a.More || len(a.Entries) == 0 {
 			return err
@@ -76,28 +86,36 @@ func (p *purger) walk(ctx context.Context, dir cfs.Ino, names []string) error {
 	}
 }
 
-func (p *purger) visit(ctx context.Context, e candidate, names []string) error {
-	p.entries++
+// noteProgress counts an entry, unless the first pass over its tree has done so.
+func (p *purger) noteProgress() {
+	if p.pass == outsideTrees {
+		p.entries++
+	}
 	if p.opt.Progress != nil {
 		p.opt.Progress(p.entries)
 	}
+}
+
+func (p *purger) visit(ctx context.Context, e candidate, names []string) error {
+	p.noteProgress()
 	if p.opt.Exclude != nil && p.opt.Exclude(names) {
 		return nil
 	}
 	if e.Mode&cfs.ModeType == cfs.ModeDir {
 		return p.visitDir(ctx, e, names)
 	}
-	// A listing lacks the attributes of a file that a client has leased, which is in use.
-	if e.Attr == nil || !e.Attr.IsRegular() || !p.lastUse(e.Attr).Before(p.result.Before) {
+	switch {
+	case !p.isOld(e.Attr) && p.pass != outsideTrees:
+		return errTreeInUse
+	case !p.isOld(e.Attr) || !e.Attr.IsRegular():
 		return nil
-	}
-	if !p.opt.Delete {
+	case !p.opt.Delete:
 		return p.count(e, e.Attr.CtimeNS)
 	}
 	if p.batch = append(p.batch, e); len(p.batch) < use.MaxPurged {
 		return nil
 	}
-	return p.removeBatch(ctx)
+	return p.sendBatch(ctx)
 }
 
 func (p *purger) visitDir(ctx context.Context, e candidate, names []string) error {
@@ -110,20 +128,29 @@ func (p *purger) visitDir(ctx context.Context, e candidate, names []string) erro
 		}
 		e.Attr = &a.Attr
 	}
-	if e.Attr.Volume != p.top.Volume {
-		p.result.Volumes = append(p.result.Volumes, path.Join(e.dirPath, e.Name))
+	switch {
+	case e.Attr.Volume != p.top.Volume:
+		if p.pass != checkingTree {
+			p.result.Volumes = append(p.result.Volumes, path.Join(e.dirPath, e.Name))
+		}
 		return nil
+	case len(names) == p.opt.TreeDepth:
+		return p.purgeTree(ctx, e, names)
 	}
 	return p.walk(ctx, e.Ino, names)
 }
 
+// isOld reports whether an entry's times are all before the limit. A listing lacks the attributes
+// of an inode that a client has leased, which is in use.
+func (p *purger) isOld(a *cfs.Attr) bool { return a != nil && p.lastUse(a).Before(p.result.Before) }
+
 // lastUse returns the newest of a file's times, apart from a change that this purge has caused.
 func (p *purger) lastUse(a *cfs.Attr) time.Time {
-	last := max(a.AtimeNS, a.MtimeNS, a.BtimeNS)
-	if !p.opt.Delete || a.CtimeNS != p.linked[a.Ino] {
-		last = max(last, a.CtimeNS)
+	var ownCtimeNS int64
+	if p.opt.Delete {
+		ownCtimeNS = p.linked[a.Ino]
 	}
-	return time.Unix(0, last).UTC()
+	return time.Unix(0, use.LastUseNS(a, ownCtimeNS)).UTC()
 }
 
 // count reports a name that is listed or removed. ctimeNS is its file's change time afterwards.
@@ -135,6 +162,7 @@ func (p *purger) count(e candidate, ctimeNS int64) error {
 	}
 	total := p.users[a.UID]
 	total.Files++
+	p.removed++
 	_, counted := p.linked[a.Ino]
 	if !counted {
 		total.Bytes += file.Bytes
@@ -148,7 +176,8 @@ func (p *purger) count(e candidate, ctimeNS int64) error {
 	return p.opt.Each(file)
 }
 
-func (p *purger) removeBatch(ctx context.Context) error {
+// sendBatch removes the files of the batch, or only checks them in that pass over a tree.
+func (p *purger) sendBatch(ctx context.Context) error {
 	batch := p.batch
 	if p.batch = nil; len(batch) == 0 {
 		return nil
@@ -159,8 +188,11 @@ func (p *purger) removeBatch(ctx context.Context) error {
 			Dir: uint64(e.dir), DirPath: []byte(e.dirPath), Name: []byte(e.Name), Ino: uint64(e.Ino), OwnCtimeNs: p.linked[e.Ino],
 		})
 	}
-	start := time.Now()
-	reply, retried, err := p.request(ctx, files)
+	if p.pass == checkingTree {
+		return p.checkFiles(ctx, files)
+	}
+	start, kept := time.Now(), p.result.Kept
+	reply, retried, err := p.request(ctx, wirepb.Use_PURGE, files)
 	if err != nil {
 		return err
 	}
@@ -175,6 +207,9 @@ func (p *purger) removeBatch(ctx context.Context) error {
 		} else if err := p.count(batch[i], r.CtimeNs); err != nil {
 			return err
 		}
+	}
+	if p.pass == purgingTree && p.result.Kept > kept {
+		return errTreeInUse
 	}
 	return p.rest(ctx, start)
 }

@@ -16,7 +16,7 @@ import (
 func (d *dispatch) Serve(ctx context.Context, r *wire.Request) (wire.Response, error) {
 	resp, err := d.serve(ctx, r)
 	switch r.Op {
-	case wire.OpAdmin, wire.OpVolumes, wire.OpKeys, wire.OpAccessKeys, wire.OpReplication, wire.OpBackup, wire.OpMonitor:
+	case wire.OpAdmin, wire.OpVolumes, wire.OpKeys, wire.OpAccessKeys, wire.OpReplication, wire.OpBackup, wire.OpMonitor, wire.OpUse:
 		if r.Peer.NodeID == 0 {
 			d.recordCommand(ctx, r, resp, err)
 		}

@@ -26,11 +26,12 @@ func (n *Node) serveStatus(r *wire.Request) (wire.Response, error) {
 		status.MappedFiles = redactMappedFiles(status.MappedFiles, r.Peer)
 	}
 	seesHealth := func(role cfs.Role) bool { return seesAllFiles(role) || role == cfs.RoleMonitor }
-	schedules := len(status.ScheduleFailures) + len(status.OverdueSnapshots) + len(status.MissingSchedules)
+	schedules := len(status.ScheduleFailures) + len(status.OverdueSnapshots) + len(status.MissingSchedules) + len(status.RefusedPurges)
 	if len(status.Mutes)+len(status.GrantFaults)+len(status.EndingTokens)+schedules > 0 && auth.CheckRole(n.Map(), r.Peer, "status", seesHealth) != nil {
 		status.Mutes, status.EndingTokens = nil, nil
 		status.GrantFaults, status.GrantFaultCount = nil, 0
 		status.ScheduleFailures, status.OverdueSnapshots, status.MissingSchedules = nil, nil, nil
+		status.RefusedPurges = nil
 	}
 	return wire.Response{Body: status}, nil
 }

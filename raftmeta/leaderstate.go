@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/deletefeed"
 	"github.com/claudefs/claudefs/raftmeta/internal/nameindex"
+	"github.com/claudefs/claudefs/raftmeta/internal/purgelog"
 	"github.com/claudefs/claudefs/raftmeta/internal/restripequeue"
 	"github.com/claudefs/claudefs/raftmeta/internal/scanbudget"
 	"github.com/claudefs/claudefs/raftmeta/internal/tenants"
@@ -51,6 +52,7 @@ type leaderState struct {
 	backups  *backups.Service
 	census   *census.Service
 	tenants  *tenants.Service
+	purges   *purgelog.Recorder
 
 	sessions sessionKeeper
 	keys     *auth.SessionKeys
@@ -157,6 +159,7 @@ func (ls *leaderState) createServices(ctx context.Context, log serviceLog, raft 
 		Mounts: ls.snapshotMounts, Metrics: cfg.Metrics.volumes, Logger: cfg.Logger,
 	})
 	ls.tenants = tenants.New(log, tenants.Config{SyncSessions: ls.syncSelected, Isolate: cfg.Isolate, ReadExtents: cfg.ReadExtents})
+	ls.purges = purgelog.New(log, cfg.Clock.Now, cfg.SessionTimeout)
 	ls.census = census.New(log, census.Config{
 		Applied: log.n.indexes.applied.Load, Now: cfg.Clock.Now,
 		Charge: func(progress cfs.Scan, cost time.Duration) time.Duration {

@@ -235,6 +235,9 @@ func (n *Node) status(brief bool) *wirepb.StatusReply {
 		if err := ls.tenants.AddStatus(r, time.Now()); err != nil {
 			n.log.Warn("cannot check the grants and tokens", "err", err)
 		}
+		if err := ls.purges.AddStatus(r); err != nil {
+			n.log.Warn("cannot read the refused purges", "err", err)
+		}
 		r.Outages, r.Scans, r.Losses = ls.topology.Outages(), ls.scans.Progress(time.Now()), ls.losses.recent(time.Now())
 		r.MappedFiles, r.WriteSpace = ls.mapped.shared(time.Now()), ls.ledger.writeSpace(time.Now())
 	}

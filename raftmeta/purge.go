@@ -122,6 +122,10 @@ func (p *purge) remove(ctx context.Context, session cfs.SessionID) error {
 		proposal.endChange()
 		return err
 	}
+	if p.req.Action == wirepb.Use_CHECK {
+		defer proposal.endChange()
+		return p.check(c)
+	}
 	proposal.arrived = time.Now()
 	reply, err := p.n.propose(ctx, proposal, body)
 	switch {
@@ -140,4 +144,19 @@ func (p *purge) remove(ctx context.Context, session cfs.SessionID) error {
 		p.reply.Results = append(p.reply.Results, result)
 	}
 	return nil
+}
+
+// check reports which files of a command are unused, without removing them.
+func (p *purge) check(c *cfs.Command) error {
+	return p.ls.host.View(func(r fsm.Reader) error {
+		for i, f := range p.req.Files {
+			a, err := fsm.Inode(r, cfs.Ino(f.Ino))
+			if err != nil {
+				return err
+			}
+			isOld := use.LastUseNS(&a, f.OwnCtimeNs) < p.reply.BeforeNs
+			p.reply.Results = append(p.reply.Results, &wirepb.PurgeResult{Removed: isOld && len(c.Ops[i].Holds) == 0})
+		}
+		return nil
+	})
 }

@@ -48,7 +48,7 @@ type sessionKeeper struct {
 	leases *leases
 	ledger *ledger
 	// losing is called before sessions are ended.
-	losing func(context.Context, ...cfs.SessionID)
+	losing func(context.Context)
 	// changing is held while sessions are suspended or resumed, so that the log has the same order.
 	changing chanlock.Mutex
 	// anySuspended spares lock requests a read of the state. It may be one round late.
@@ -264,7 +264,7 @@ func (k *sessionKeeper) end(ctx context.Context, reasons map[cfs.SessionID]strin
 	if len(ops) == 0 {
 		return nil
 	}
-	k.losing(ctx, ending...)
+	k.losing(ctx)
 	_, err := k.log.Propose(ctx, ops...)
 	return err
 }

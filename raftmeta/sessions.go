@@ -31,7 +31,7 @@ func (ls *leaderState) loadSessions(r fsm.Reader, open []fsm.Session) error {
 	ls.ledger = newLedger(writers, (&spaceSurvey{ls: ls}).measure, ls.sessions.keepsReservation)
 	ls.meter = newSpaceMeter(ls.ledger.remeasure, func() error { return ls.host.NotLeader("measure free space") })
 	ls.leases.isBackground = ls.sessions.isBackground
-	ls.sessions = sessionKeeper{log: ls.host, cfg: ls.cfg, leases: ls.leases, ledger: ls.ledger, losing: ls.loseSessions}
+	ls.sessions = sessionKeeper{log: ls.host, cfg: ls.cfg, leases: ls.leases, ledger: ls.ledger, losing: ls.commitUseGaps}
 	ls.replays = replayKeeper{log: ls.host, logger: ls.cfg.Logger, sessions: &ls.sessions.sessionTable, leases: ls.leases}
 	ls.lockLeases = lockLeases{log: ls.host, leases: ls.leases, sessions: &ls.sessions, waits: ls.waits, contested: map[cfs.Ino]int{}}
 	err := ls.sessions.load(r, open)
@@ -146,7 +146,7 @@ func (n *Node) expireSession(ctx context.Context, id cfs.SessionID) (string, err
 	if err := ls.fenceSession(ctx, id); err != nil {
 		return "", err
 	}
-	ls.loseSessions(ctx, id)
+	ls.commitUseGaps(ctx)
 	if err := control.CommitAs(ctx, n.raftLog, "session expire", cfs.Op{Kind: cfs.OpExpireSession, Sess: id}); err != nil {
 		return "", err
 	}

@@ -38,8 +38,10 @@ func (n *Node) serveUse(ctx context.Context, r *wire.Request) (wire.Response, er
 	switch m.Action {
 	case wirepb.Use_MOUNTS:
 		return wire.Response{Body: ls.listMounts()}, nil
-	case wirepb.Use_PURGE:
+	case wirepb.Use_PURGE, wirepb.Use_CHECK:
 		return respond((&purge{n: n, ls: ls, req: &m}).run(ctx))
+	case wirepb.Use_REPORT:
+		return respond(&wirepb.UseReply{}, ls.purges.Record(ctx, m.Report))
 	}
 	return wire.Response{}, cfs.Errorf(op, cfs.Unsupported, "unknown action %d", m.Action)
 }
@@ -63,12 +65,6 @@ func (ls *leaderState) commitUseGaps(ctx context.Context) {
 	if err := ls.use.Commit(ctx); err != nil {
 		ls.cfg.Logger.Debug("cannot store a gap in the record of reads; will retry", "err", err)
 	}
-}
-
-// loseSessions precedes the end of sessions whose clients have not closed them.
-func (ls *leaderState) loseSessions(ctx context.Context, ids ...cfs.SessionID) {
-	ls.use.Lost(ids...)
-	ls.commitUseGaps(ctx)
 }
 
 // snapshotMounts implements volumes.Config.Mounts.

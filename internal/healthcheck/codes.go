@@ -72,6 +72,7 @@ const (
 	SnapshotScheduleFailing Code = "snapshot-schedule-failing"
 	SnapshotScheduleMissing Code = "snapshot-schedule-missing"
 	SnapshotOverdue         Code = "snapshot-overdue"
+	PurgeRefused            Code = "purge-refused"
 	FileBackupOld           Code = "file-backup-old"
 	FileBackupFailed        Code = "file-backup-failed"
 	FileBackupSkipped       Code = "file-backup-skipped"

@@ -23,6 +23,10 @@ const (
 	MaxRoots = 64
 	// MaxPurged bounds the files of one request to purge.
 	MaxPurged = 256
+	// MinAge is the least age with which a purge removes files. Access times are no more exact.
+	MinAge = Relatime
+	// MaxReportBytes bounds the path and the text of a purge's report.
+	MaxReportBytes = 512
 	// PurgerName is the name of the sessions in which the leader purges files.
 	PurgerName = "cfs admin volume purge"
 )
@@ -49,9 +53,9 @@ var reasons = [reasonEnd]struct{ name, text string }{
 	Upgrade:       {"upgrade", "the cluster had a feature level that records only some reads"},
 	OldClient:     {"old-client", "a client of an older release, which records only some reads, was connected"},
 	Suspended:     {"suspended", "a client is cut off, and cannot report its reads and open files"},
-	NoAtime:       {"noatime", "a client that is noatime or read-only was connected"},
+	NoAtime:       {"noatime", "a client that is noatime, or an older read-only one, was connected"},
 	SnapshotMount: {"snapshot-mount", "a snapshot was mounted"},
-	Dropped:       {"dropped", "a client ended without reporting its reads, or dropped some"},
+	Dropped:       {"dropped", "a client could not report some of its reads"},
 	SecondSite:    {"second-site", "the cluster was paired with a site whose reads it does not see"},
 	Recovery:      {"recovery", "the cluster was recovered, and may have lost access times"},
 }
@@ -115,4 +119,14 @@ type Gap struct {
 	Volume cfs.VolumeID // of Dir at that time
 	TimeNS int64
 	Client string // the name of one that caused it, or ""
+}
+
+// LastUseNS returns the newest of an inode's times. A change time of ownCtimeNS does not count,
+// because the purge has caused it by removing another link.
+func LastUseNS(a *cfs.Attr, ownCtimeNS int64) int64 {
+	last := max(a.AtimeNS, a.MtimeNS, a.BtimeNS)
+	if a.CtimeNS != ownCtimeNS {
+		last = max(last, a.CtimeNS)
+	}
+	return last
 }

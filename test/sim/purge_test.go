@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -13,12 +14,13 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/use"
 )
 
 const (
 	// filesAge is how long ago the old files were written, and purgeAge the limit of the purges.
 	filesAge = 50 * time.Hour
-	purgeAge = time.Hour
+	purgeAge = 24 * time.Hour
 )
 
 // scratch is the volume /scratch, whose directories /scratch/old/N have the old files "0", "1" and
@@ -213,14 +215,83 @@ func TestPurgeNeedsConsentWhereUseIsUnknown(t *testing.T) {
 		dead.crash(dead.machine.Kill)
 		s.wantRisks("suspended", "noatime")
 		time.Sleep(sessionLimit + time.Minute)
-		s.wantRisks("noatime", "dropped")
+		s.wantRisks("noatime") // A crash loses only the reads of its last seconds.
 		mountSnapshot("/scratch")
-		s.wantRisks("noatime", "snapshot-mount", "dropped")
+		s.wantRisks("noatime", "snapshot-mount")
 
 		removed, _, err := s.purge(admin.PurgeOptions{Delete: true, Accept: []string{"all"}})
 		s.must(err)
 		if len(removed) != 2 {
 			s.violated("the accepted purge has removed %q", removed)
 		}
+	})
+}
+
+// Each tree has one kind of use, apart from the last, which has none.
+func TestPurgeKeepsTreesInUseWhole(t *testing.T) {
+	const dirs, files = 5, use.MaxPurged + 2
+	simulateScratch(t, threeServers(), dirs, files, func(s *scratch) {
+		ctx, m := within(settleTimeout), s.steady[0]
+		const last = "99" // in the order of names, and so in the second batch
+		s.succeeds(m.readFile(ctx, s.dirs[0], last))
+		s.must(m.Symlink(ctx, root, s.dirs[1], "link", "0"))
+		opt := admin.PurgeOptions{OlderThan: purgeAge, TreeDepth: 1, Delete: true, Accept: []string{"all"}}
+		opt.Each = func(f admin.PurgedFile) error {
+			if f.Path == "/scratch/old/3/0" { // The tree has been judged by now.
+				s.succeeds(m.readFile(ctx, s.dirs[3], "98"))
+			}
+			return nil
+		}
+		s.must(m.withFile(ctx, s.dirs[2], last, os.O_WRONLY, func(openFile) error {
+			result, err := s.Admin.Purge(ctx, "/scratch/old", opt)
+			s.must(err)
+			if result.KeptTrees != 3 || !slices.Equal(result.StoppedTrees, []string{"/scratch/old/3"}) {
+				s.violated("the result is %+v", result)
+			}
+			return nil
+		}))
+		for d, want := range []int{files, files + 1, files, 1, 0} {
+			if names, err := m.list(ctx, s.dirs[d]); err != nil || len(names) != want {
+				s.violated("tree %d has %d names, want %d: %v", d, len(names), want, err)
+			}
+		}
+	})
+}
+
+func TestRefusedPurgeWarnsUntilOneFinishes(t *testing.T) {
+	simulateScratch(t, threeServers(), 1, 2, func(s *scratch) {
+		ctx := within(settleTimeout)
+		_, err := s.Admin.Purge(ctx, "/scratch/old", admin.PurgeOptions{OlderThan: 3 * time.Minute, Delete: true})
+		s.wantKind("a purge with an age of minutes", err, cfs.Usage)
+		s.replaceLeader()
+		s.awaitWarning("purge-refused", true)
+		_, _, err = s.purge(admin.PurgeOptions{})
+		s.must(err)
+		s.awaitWarning("purge-refused", true) // A listing changes nothing.
+		_, _, err = s.purge(admin.PurgeOptions{Delete: true, Accept: []string{"all"}})
+		s.must(err)
+		s.awaitWarning("purge-refused", false)
+		time.Sleep(5 * time.Second) // The voters copy each other's events.
+		events, err := s.Admin.ListEvents(ctx, admin.EventFilter{})
+		s.must(err)
+		var stages []string
+		for _, e := range events.Events {
+			if stage, ok := strings.CutPrefix(e.Summary, "volume purge "); ok && e.Path == "/scratch/old" {
+				stages = append(stages, stage)
+			}
+		}
+		slices.Sort(stages)
+		if !slices.Equal(stages, []string{"finished", "refused", "started"}) {
+			s.violated("the events have the stages %q", stages)
+		}
+	})
+}
+
+// awaitWarning waits until a health check fails, or passes.
+func (s *site) awaitWarning(code string, want bool) {
+	s.t.Helper()
+	s.await(fmt.Sprintf("%s to be %v", code, want), time.Minute, func() bool {
+		status, err := s.Admin.Status(within(callTimeout))
+		return err == nil && slices.Contains(status.Health.Failing, code) == want
 	})
 }

@@ -28,6 +28,8 @@ type Use_Action int32
 const (
 	Use_MOUNTS Use_Action = 0 // lists the mounts of snapshots
 	Use_PURGE  Use_Action = 1 // collects the clients' reads, and removes those of the files that are unused
+	Use_CHECK  Use_Action = 2 // is like PURGE, but only reports which files it would remove
+	Use_REPORT Use_Action = 3 // records the start or the outcome of a run that removes files
 )
 
 // Enum value maps for Use_Action.
@@ -35,10 +37,14 @@ var (
 	Use_Action_name = map[int32]string{
 		0: "MOUNTS",
 		1: "PURGE",
+		2: "CHECK",
+		3: "REPORT",
 	}
 	Use_Action_value = map[string]int32{
 		"MOUNTS": 0,
 		"PURGE":  1,
+		"CHECK":  2,
+		"REPORT": 3,
 	}
 )
 
@@ -67,6 +73,58 @@ func (x Use_Action) Number() protoreflect.EnumNumber {
 // Deprecated: Use Use_Action.Descriptor instead.
 func (Use_Action) EnumDescriptor() ([]byte, []int) {
 	return file_wire_wirepb_use_proto_rawDescGZIP(), []int{1, 0}
+}
+
+type PurgeReport_Stage int32
+
+const (
+	PurgeReport_STARTED  PurgeReport_Stage = 0
+	PurgeReport_FINISHED PurgeReport_Stage = 1
+	PurgeReport_REFUSED  PurgeReport_Stage = 2
+	PurgeReport_FAILED   PurgeReport_Stage = 3
+)
+
+// Enum value maps for PurgeReport_Stage.
+var (
+	PurgeReport_Stage_name = map[int32]string{
+		0: "STARTED",
+		1: "FINISHED",
+		2: "REFUSED",
+		3: "FAILED",
+	}
+	PurgeReport_Stage_value = map[string]int32{
+		"STARTED":  0,
+		"FINISHED": 1,
+		"REFUSED":  2,
+		"FAILED":   3,
+	}
+)
+
+func (x PurgeReport_Stage) Enum() *PurgeReport_Stage {
+	p := new(PurgeReport_Stage)
+	*p = x
+	return p
+}
+
+func (x PurgeReport_Stage) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PurgeReport_Stage) Descriptor() protoreflect.EnumDescriptor {
+	return file_wire_wirepb_use_proto_enumTypes[1].Descriptor()
+}
+
+func (PurgeReport_Stage) Type() protoreflect.EnumType {
+	return &file_wire_wirepb_use_proto_enumTypes[1]
+}
+
+func (x PurgeReport_Stage) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PurgeReport_Stage.Descriptor instead.
+func (PurgeReport_Stage) EnumDescriptor() ([]byte, []int) {
+	return file_wire_wirepb_use_proto_rawDescGZIP(), []int{2, 0}
 }
 
 // UseReport is in every heartbeat of a client that records reads through its caches.
@@ -154,6 +212,7 @@ type Use struct {
 	AgeNs         int64                  `protobuf:"varint,3,opt,name=age_ns,json=ageNs,proto3" json:"age_ns,omitempty"`
 	Accept        []uint32               `protobuf:"varint,4,rep,packed,name=accept,proto3" json:"accept,omitempty"` // reasons that do not prevent the removal
 	Files         []*PurgedFile          `protobuf:"bytes,5,rep,name=files,proto3" json:"files,omitempty"`
+	Report        *PurgeReport           `protobuf:"bytes,6,opt,name=report,proto3" json:"report,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -223,6 +282,187 @@ func (x *Use) GetFiles() []*PurgedFile {
 	return nil
 }
 
+func (x *Use) GetReport() *PurgeReport {
+	if x != nil {
+		return x.Report
+	}
+	return nil
+}
+
+type PurgeReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Stage         PurgeReport_Stage      `protobuf:"varint,1,opt,name=stage,proto3,enum=claudefs.wire.PurgeReport_Stage" json:"stage,omitempty"`
+	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	Text          []byte                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"` // the totals, or the reason
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PurgeReport) Reset() {
+	*x = PurgeReport{}
+	mi := &file_wire_wirepb_use_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PurgeReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PurgeReport) ProtoMessage() {}
+
+func (x *PurgeReport) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_use_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PurgeReport.ProtoReflect.Descriptor instead.
+func (*PurgeReport) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_use_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PurgeReport) GetStage() PurgeReport_Stage {
+	if x != nil {
+		return x.Stage
+	}
+	return PurgeReport_STARTED
+}
+
+func (x *PurgeReport) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *PurgeReport) GetText() []byte {
+	if x != nil {
+		return x.Text
+	}
+	return nil
+}
+
+// PurgeRefusals is stored in an extended attribute of the root directory.
+type PurgeRefusals struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Refusals      []*PurgeRefusal        `protobuf:"bytes,1,rep,name=refusals,proto3" json:"refusals,omitempty"` // the oldest first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PurgeRefusals) Reset() {
+	*x = PurgeRefusals{}
+	mi := &file_wire_wirepb_use_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PurgeRefusals) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PurgeRefusals) ProtoMessage() {}
+
+func (x *PurgeRefusals) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_use_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PurgeRefusals.ProtoReflect.Descriptor instead.
+func (*PurgeRefusals) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_use_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *PurgeRefusals) GetRefusals() []*PurgeRefusal {
+	if x != nil {
+		return x.Refusals
+	}
+	return nil
+}
+
+// PurgeRefusal is the last run on a directory, which was refused.
+type PurgeRefusal struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Reason        []byte                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	TimeNs        int64                  `protobuf:"fixed64,3,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`
+	Cluster       []byte                 `protobuf:"bytes,4,opt,name=cluster,proto3" json:"cluster,omitempty"` // its identity, because the attribute replicates to a second site
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PurgeRefusal) Reset() {
+	*x = PurgeRefusal{}
+	mi := &file_wire_wirepb_use_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PurgeRefusal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PurgeRefusal) ProtoMessage() {}
+
+func (x *PurgeRefusal) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_use_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PurgeRefusal.ProtoReflect.Descriptor instead.
+func (*PurgeRefusal) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_use_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *PurgeRefusal) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *PurgeRefusal) GetReason() []byte {
+	if x != nil {
+		return x.Reason
+	}
+	return nil
+}
+
+func (x *PurgeRefusal) GetTimeNs() int64 {
+	if x != nil {
+		return x.TimeNs
+	}
+	return 0
+}
+
+func (x *PurgeRefusal) GetCluster() []byte {
+	if x != nil {
+		return x.Cluster
+	}
+	return nil
+}
+
 type PurgedFile struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Dir           uint64                 `protobuf:"fixed64,1,opt,name=dir,proto3" json:"dir,omitempty"`
@@ -236,7 +476,7 @@ type PurgedFile struct {
 
 func (x *PurgedFile) Reset() {
 	*x = PurgedFile{}
-	mi := &file_wire_wirepb_use_proto_msgTypes[2]
+	mi := &file_wire_wirepb_use_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -248,7 +488,7 @@ func (x *PurgedFile) String() string {
 func (*PurgedFile) ProtoMessage() {}
 
 func (x *PurgedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_use_proto_msgTypes[2]
+	mi := &file_wire_wirepb_use_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -261,7 +501,7 @@ func (x *PurgedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgedFile.ProtoReflect.Descriptor instead.
 func (*PurgedFile) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_use_proto_rawDescGZIP(), []int{2}
+	return file_wire_wirepb_use_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PurgedFile) GetDir() uint64 {
@@ -312,7 +552,7 @@ type UseReply struct {
 
 func (x *UseReply) Reset() {
 	*x = UseReply{}
-	mi := &file_wire_wirepb_use_proto_msgTypes[3]
+	mi := &file_wire_wirepb_use_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -324,7 +564,7 @@ func (x *UseReply) String() string {
 func (*UseReply) ProtoMessage() {}
 
 func (x *UseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_use_proto_msgTypes[3]
+	mi := &file_wire_wirepb_use_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -337,7 +577,7 @@ func (x *UseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseReply.ProtoReflect.Descriptor instead.
 func (*UseReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_use_proto_rawDescGZIP(), []int{3}
+	return file_wire_wirepb_use_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *UseReply) GetMounts() []*SnapshotMount {
@@ -385,7 +625,7 @@ type PurgeResult struct {
 
 func (x *PurgeResult) Reset() {
 	*x = PurgeResult{}
-	mi := &file_wire_wirepb_use_proto_msgTypes[4]
+	mi := &file_wire_wirepb_use_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -397,7 +637,7 @@ func (x *PurgeResult) String() string {
 func (*PurgeResult) ProtoMessage() {}
 
 func (x *PurgeResult) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_use_proto_msgTypes[4]
+	mi := &file_wire_wirepb_use_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -410,7 +650,7 @@ func (x *PurgeResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeResult.ProtoReflect.Descriptor instead.
 func (*PurgeResult) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_use_proto_rawDescGZIP(), []int{4}
+	return file_wire_wirepb_use_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PurgeResult) GetRemoved() bool {
@@ -438,7 +678,7 @@ type UseGap struct {
 
 func (x *UseGap) Reset() {
 	*x = UseGap{}
-	mi := &file_wire_wirepb_use_proto_msgTypes[5]
+	mi := &file_wire_wirepb_use_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -450,7 +690,7 @@ func (x *UseGap) String() string {
 func (*UseGap) ProtoMessage() {}
 
 func (x *UseGap) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_use_proto_msgTypes[5]
+	mi := &file_wire_wirepb_use_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -463,7 +703,7 @@ func (x *UseGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseGap.ProtoReflect.Descriptor instead.
 func (*UseGap) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_use_proto_rawDescGZIP(), []int{5}
+	return file_wire_wirepb_use_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *UseGap) GetReason() uint32 {
@@ -499,7 +739,7 @@ type SnapshotMount struct {
 
 func (x *SnapshotMount) Reset() {
 	*x = SnapshotMount{}
-	mi := &file_wire_wirepb_use_proto_msgTypes[6]
+	mi := &file_wire_wirepb_use_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -511,7 +751,7 @@ func (x *SnapshotMount) String() string {
 func (*SnapshotMount) ProtoMessage() {}
 
 func (x *SnapshotMount) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_use_proto_msgTypes[6]
+	mi := &file_wire_wirepb_use_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -524,7 +764,7 @@ func (x *SnapshotMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotMount.ProtoReflect.Descriptor instead.
 func (*SnapshotMount) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_use_proto_rawDescGZIP(), []int{6}
+	return file_wire_wirepb_use_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SnapshotMount) GetSlot() uint32 {
@@ -558,17 +798,38 @@ const file_wire_wirepb_use_proto_rawDesc = "" +
 	"\bno_atime\x18\x02 \x01(\bR\anoAtime\x12\"\n" +
 	"\fhousekeeping\x18\x03 \x01(\bR\fhousekeeping\x12\x18\n" +
 	"\adropped\x18\x04 \x01(\bR\adropped\x12\x1b\n" +
-	"\tread_only\x18\x05 \x03(\x06R\breadOnly\"\xcb\x01\n" +
+	"\tread_only\x18\x05 \x03(\x06R\breadOnly\"\x96\x02\n" +
 	"\x03Use\x121\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x19.claudefs.wire.Use.ActionR\x06action\x12\x10\n" +
 	"\x03dir\x18\x02 \x01(\x06R\x03dir\x12\x15\n" +
 	"\x06age_ns\x18\x03 \x01(\x03R\x05ageNs\x12\x16\n" +
 	"\x06accept\x18\x04 \x03(\rR\x06accept\x12/\n" +
-	"\x05files\x18\x05 \x03(\v2\x19.claudefs.wire.PurgedFileR\x05files\"\x1f\n" +
+	"\x05files\x18\x05 \x03(\v2\x19.claudefs.wire.PurgedFileR\x05files\x122\n" +
+	"\x06report\x18\x06 \x01(\v2\x1a.claudefs.wire.PurgeReportR\x06report\"6\n" +
 	"\x06Action\x12\n" +
 	"\n" +
 	"\x06MOUNTS\x10\x00\x12\t\n" +
-	"\x05PURGE\x10\x01\"\x81\x01\n" +
+	"\x05PURGE\x10\x01\x12\t\n" +
+	"\x05CHECK\x10\x02\x12\n" +
+	"\n" +
+	"\x06REPORT\x10\x03\"\xaa\x01\n" +
+	"\vPurgeReport\x126\n" +
+	"\x05stage\x18\x01 \x01(\x0e2 .claudefs.wire.PurgeReport.StageR\x05stage\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\x12\x12\n" +
+	"\x04text\x18\x03 \x01(\fR\x04text\";\n" +
+	"\x05Stage\x12\v\n" +
+	"\aSTARTED\x10\x00\x12\f\n" +
+	"\bFINISHED\x10\x01\x12\v\n" +
+	"\aREFUSED\x10\x02\x12\n" +
+	"\n" +
+	"\x06FAILED\x10\x03\"H\n" +
+	"\rPurgeRefusals\x127\n" +
+	"\brefusals\x18\x01 \x03(\v2\x1b.claudefs.wire.PurgeRefusalR\brefusals\"m\n" +
+	"\fPurgeRefusal\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\fR\x06reason\x12\x17\n" +
+	"\atime_ns\x18\x03 \x01(\x10R\x06timeNs\x12\x18\n" +
+	"\acluster\x18\x04 \x01(\fR\acluster\"\x81\x01\n" +
 	"\n" +
 	"PurgedFile\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\x06R\x03dir\x12\x19\n" +
@@ -607,29 +868,36 @@ func file_wire_wirepb_use_proto_rawDescGZIP() []byte {
 	return file_wire_wirepb_use_proto_rawDescData
 }
 
-var file_wire_wirepb_use_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_wirepb_use_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_wire_wirepb_use_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_wire_wirepb_use_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_wire_wirepb_use_proto_goTypes = []any{
-	(Use_Action)(0),       // 0: claudefs.wire.Use.Action
-	(*UseReport)(nil),     // 1: claudefs.wire.UseReport
-	(*Use)(nil),           // 2: claudefs.wire.Use
-	(*PurgedFile)(nil),    // 3: claudefs.wire.PurgedFile
-	(*UseReply)(nil),      // 4: claudefs.wire.UseReply
-	(*PurgeResult)(nil),   // 5: claudefs.wire.PurgeResult
-	(*UseGap)(nil),        // 6: claudefs.wire.UseGap
-	(*SnapshotMount)(nil), // 7: claudefs.wire.SnapshotMount
+	(Use_Action)(0),        // 0: claudefs.wire.Use.Action
+	(PurgeReport_Stage)(0), // 1: claudefs.wire.PurgeReport.Stage
+	(*UseReport)(nil),      // 2: claudefs.wire.UseReport
+	(*Use)(nil),            // 3: claudefs.wire.Use
+	(*PurgeReport)(nil),    // 4: claudefs.wire.PurgeReport
+	(*PurgeRefusals)(nil),  // 5: claudefs.wire.PurgeRefusals
+	(*PurgeRefusal)(nil),   // 6: claudefs.wire.PurgeRefusal
+	(*PurgedFile)(nil),     // 7: claudefs.wire.PurgedFile
+	(*UseReply)(nil),       // 8: claudefs.wire.UseReply
+	(*PurgeResult)(nil),    // 9: claudefs.wire.PurgeResult
+	(*UseGap)(nil),         // 10: claudefs.wire.UseGap
+	(*SnapshotMount)(nil),  // 11: claudefs.wire.SnapshotMount
 }
 var file_wire_wirepb_use_proto_depIdxs = []int32{
-	0, // 0: claudefs.wire.Use.action:type_name -> claudefs.wire.Use.Action
-	3, // 1: claudefs.wire.Use.files:type_name -> claudefs.wire.PurgedFile
-	7, // 2: claudefs.wire.UseReply.mounts:type_name -> claudefs.wire.SnapshotMount
-	6, // 3: claudefs.wire.UseReply.gaps:type_name -> claudefs.wire.UseGap
-	5, // 4: claudefs.wire.UseReply.results:type_name -> claudefs.wire.PurgeResult
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	0,  // 0: claudefs.wire.Use.action:type_name -> claudefs.wire.Use.Action
+	7,  // 1: claudefs.wire.Use.files:type_name -> claudefs.wire.PurgedFile
+	4,  // 2: claudefs.wire.Use.report:type_name -> claudefs.wire.PurgeReport
+	1,  // 3: claudefs.wire.PurgeReport.stage:type_name -> claudefs.wire.PurgeReport.Stage
+	6,  // 4: claudefs.wire.PurgeRefusals.refusals:type_name -> claudefs.wire.PurgeRefusal
+	11, // 5: claudefs.wire.UseReply.mounts:type_name -> claudefs.wire.SnapshotMount
+	10, // 6: claudefs.wire.UseReply.gaps:type_name -> claudefs.wire.UseGap
+	9,  // 7: claudefs.wire.UseReply.results:type_name -> claudefs.wire.PurgeResult
+	8,  // [8:8] is the sub-list for method output_type
+	8,  // [8:8] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_use_proto_init() }
@@ -642,8 +910,8 @@ func file_wire_wirepb_use_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_use_proto_rawDesc), len(file_wire_wirepb_use_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   7,
+			NumEnums:      2,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

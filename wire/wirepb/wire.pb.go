@@ -9041,6 +9041,7 @@ type StatusReply struct {
 	OverdueSnapshots     []*OverdueSnapshot `protobuf:"bytes,54,rep,name=overdue_snapshots,json=overdueSnapshots,proto3" json:"overdue_snapshots,omitempty"` // the first few
 	OverdueSnapshotCount uint32             `protobuf:"varint,55,opt,name=overdue_snapshot_count,json=overdueSnapshotCount,proto3" json:"overdue_snapshot_count,omitempty"`
 	MissingSchedules     [][]byte           `protobuf:"bytes,56,rep,name=missing_schedules,json=missingSchedules,proto3" json:"missing_schedules,omitempty"` // paths that had a schedule at the other site
+	RefusedPurges        []*PurgeRefusal    `protobuf:"bytes,70,rep,name=refused_purges,json=refusedPurges,proto3" json:"refused_purges,omitempty"`
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -9330,6 +9331,13 @@ func (x *StatusReply) GetOverdueSnapshotCount() uint32 {
 func (x *StatusReply) GetMissingSchedules() [][]byte {
 	if x != nil {
 		return x.MissingSchedules
+	}
+	return nil
+}
+
+func (x *StatusReply) GetRefusedPurges() []*PurgeRefusal {
+	if x != nil {
+		return x.RefusedPurges
 	}
 	return nil
 }
@@ -13257,7 +13265,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05users\x18\x02 \x03(\rR\x05users\x12\x16\n" +
 	"\x06claims\x18\x03 \x03(\x06R\x06claims\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05brief\x18\x01 \x01(\bR\x05brief\"\xe5\f\n" +
+	"\x05brief\x18\x01 \x01(\bR\x05brief\"\xa9\r\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -13303,7 +13311,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"writeSpace\x12K\n" +
 	"\x11overdue_snapshots\x186 \x03(\v2\x1e.claudefs.wire.OverdueSnapshotR\x10overdueSnapshots\x124\n" +
 	"\x16overdue_snapshot_count\x187 \x01(\rR\x14overdueSnapshotCount\x12+\n" +
-	"\x11missing_schedules\x188 \x03(\fR\x10missingSchedules\"\x84\x01\n" +
+	"\x11missing_schedules\x188 \x03(\fR\x10missingSchedules\x12B\n" +
+	"\x0erefused_purges\x18F \x03(\v2\x1b.claudefs.wire.PurgeRefusalR\rrefusedPurges\"\x84\x01\n" +
 	"\x0fOverdueSnapshot\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x16\n" +
@@ -13732,7 +13741,8 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*Activity)(nil),            // 141: claudefs.wire.Activity
 	(*UseReport)(nil),           // 142: claudefs.wire.UseReport
 	(*Outage)(nil),              // 143: claudefs.wire.Outage
-	(*Part)(nil),                // 144: claudefs.wire.Part
+	(*PurgeRefusal)(nil),        // 144: claudefs.wire.PurgeRefusal
+	(*Part)(nil),                // 145: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
@@ -13875,37 +13885,38 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	60,  // 137: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
 	102, // 138: claudefs.wire.StatusReply.write_space:type_name -> claudefs.wire.WriteSpace
 	101, // 139: claudefs.wire.StatusReply.overdue_snapshots:type_name -> claudefs.wire.OverdueSnapshot
-	103, // 140: claudefs.wire.WriteSpace.refusal:type_name -> claudefs.wire.SpaceRefusal
-	56,  // 141: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
-	54,  // 142: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
-	108, // 143: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	109, // 144: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	108, // 145: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	112, // 146: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	113, // 147: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	114, // 148: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	119, // 149: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	93,  // 150: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	118, // 151: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	144, // 152: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	116, // 153: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
-	117, // 154: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
-	135, // 155: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
-	128, // 156: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	19,  // 157: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	128, // 158: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	128, // 159: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	131, // 160: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
-	128, // 161: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	128, // 162: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	128, // 163: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	135, // 164: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	92,  // 165: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	166, // [166:166] is the sub-list for method output_type
-	166, // [166:166] is the sub-list for method input_type
-	166, // [166:166] is the sub-list for extension type_name
-	166, // [166:166] is the sub-list for extension extendee
-	0,   // [0:166] is the sub-list for field type_name
+	144, // 140: claudefs.wire.StatusReply.refused_purges:type_name -> claudefs.wire.PurgeRefusal
+	103, // 141: claudefs.wire.WriteSpace.refusal:type_name -> claudefs.wire.SpaceRefusal
+	56,  // 142: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	54,  // 143: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	108, // 144: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	109, // 145: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	108, // 146: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	112, // 147: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	113, // 148: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	114, // 149: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	119, // 150: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	93,  // 151: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	118, // 152: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	145, // 153: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	116, // 154: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
+	117, // 155: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
+	135, // 156: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
+	128, // 157: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	19,  // 158: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	128, // 159: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	128, // 160: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	131, // 161: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
+	128, // 162: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	128, // 163: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	128, // 164: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	135, // 165: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	92,  // 166: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	167, // [167:167] is the sub-list for method output_type
+	167, // [167:167] is the sub-list for method input_type
+	167, // [167:167] is the sub-list for extension type_name
+	167, // [167:167] is the sub-list for extension extendee
+	0,   // [0:167] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }

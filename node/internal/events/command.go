@@ -48,6 +48,9 @@ func Command(r *wire.Request, reply proto.Message, err error, lookup func(cfs.In
 			}
 		}
 	}
+	if m := new(wirepb.Use); r.Op == wire.OpUse && r.Decode(m) == nil && m.Action == wirepb.Use_REPORT {
+		return purgeEvent(m, e.Caller, err)
+	}
 	result, _ := reply.(*wirepb.Reply)
 	executed, _ := reply.(*wirepb.AdminReply)
 	var explained explainedError

@@ -113,31 +113,11 @@ func (s *session) roots() (roots []cfs.Ino) {
 	return roots
 }
 
-// Lost records that sessions are about to end without having reported their last reads.
-func (t *Tracker) Lost(ids ...cfs.SessionID) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, id := range ids {
-		if s := t.sessions[id]; s != nil && s.recordsReads() {
-			for _, root := range s.roots() {
-				if !root.IsSnapshot() {
-					t.note(use.Dropped, root, s.name)
-				}
-			}
-		}
-	}
-}
-
-// recordsReads reports whether the session may have access times to commit. The others have caused
-// a gap with each heartbeat.
-func (s *session) recordsReads() bool { return !s.old && !s.report.GetNoAtime() }
-
 // Ending records the last heartbeat of a session. An older client sends no report with it, and nor
-// does the successor of a client that has crashed.
+// does the successor of a client that has crashed. A crash leaves no gap, because it loses only the
+// reads of the last seconds.
 func (t *Tracker) Ending(id cfs.SessionID, r *wirepb.UseReport) {
-	if r == nil {
-		t.Lost(id)
-	} else {
+	if r != nil {
 		t.Beat(id, r, false)
 	}
 }

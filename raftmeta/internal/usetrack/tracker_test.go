@@ -24,7 +24,7 @@ func TestEachBlindSpotIsAGapForTheNextLeader(t *testing.T) {
 		"read-only grant": {report: &wirepb.UseReport{Roots: root, ReadOnly: root}, want: []use.Reason{use.NoAtime}},
 		"snapshot":        {report: &wirepb.UseReport{Roots: snapshot}, want: []use.Reason{use.SnapshotMount}},
 		"dropped":         {report: &wirepb.UseReport{Roots: root, Dropped: true}, want: []use.Reason{use.Dropped}},
-		"died":            {report: &wirepb.UseReport{Roots: root}, lost: true, want: []use.Reason{use.Dropped}},
+		"died":            {report: &wirepb.UseReport{Roots: root}, lost: true},
 		"a backup died":   {report: &wirepb.UseReport{Roots: snapshot, NoAtime: true, Housekeeping: true}, lost: true},
 	} {
 		log := controltest.New(t)
@@ -32,7 +32,7 @@ func TestEachBlindSpotIsAGapForTheNextLeader(t *testing.T) {
 		tracker.Add(1, name, false)
 		tracker.Beat(1, c.report, c.old)
 		if c.lost {
-			tracker.Lost(1)
+			tracker.Ending(1, nil)
 		}
 		if err := tracker.Commit(t.Context()); err != nil {
 			t.Fatal(err)

@@ -27,9 +27,13 @@ A file is unused if its access, modification, change and birth times are all old
 volumes are not entered, and directories stay. A listing includes old files that are open, which
 are not removed.
 
+With --tree-depth N, each directory N levels below PATH stays whole if anything in it is in use.
+That protects the files which programs such as Python and make only stat.
+
 An --exclude pattern that starts with a slash is a path in the cluster, and one that starts with
 ./ is relative to PATH. Any other matches at every depth. *, ? and [...] match within a name, and **
-matches any number of directories.
+matches any number of directories. --delete refuses an age under a day, an excluded path that does
+not exist, and a pattern with a comma that matches nothing.
 
 With --json, each file is an object on a line of its own, and the last line has the totals.
 
@@ -43,11 +47,12 @@ func (f *adminFlags) purgeCommand() *cobra.Command {
 	var patterns []string
 	var summary bool
 	cmd := f.pathCommand("purge PATH --older-than DURATION", "list or remove the files that have not been used for a time", 1, func(r *adminRun, dir string) error {
-		excluded, err := parsePurgeExclusions(patterns, dir)
+		excluded, err := exclude.Parse(patterns, dir)
 		if err != nil {
 			return err
 		}
 		opt.Exclude = excluded.Match
+		opt.Verify = purgeExclusions{r.Client, dir, excluded, opt.Delete}.verify
 		return r.purge(dir, opt, excluded, summary)
 	})
 	cmd.Long = purgeHelp
@@ -57,24 +62,13 @@ func (f *adminFlags) purgeCommand() *cobra.Command {
 	cmd.Long += pathHelp
 	fl := cmd.Flags()
 	fl.DurationVar(&opt.OlderThan, "older-than", 0, "the least time without use, such as 30d")
+	fl.IntVar(&opt.TreeDepth, "tree-depth", 0, "keep each directory `N` levels below PATH whole if anything in it is in use")
 	fl.BoolVar(&opt.Delete, "delete", false, "remove the files")
 	fl.StringArrayVar(&patterns, "exclude", nil, "keep the files and directories that match `PATTERN`; can be repeated")
 	fl.StringSliceVar(&opt.Accept, "accept", nil, "delete in spite of these `REASONS`, separated by commas, or of all")
 	fl.BoolVar(&summary, "summary", false, "print only the totals")
 	_ = cmd.MarkFlagRequired("older-than") // It fails only for an unknown flag.
 	return cmd
-}
-
-// parsePurgeExclusions refuses a pattern that cannot match, because the files that it was meant to
-// protect would be removed.
-func parsePurgeExclusions(patterns []string, dir string) (exclude.List, error) {
-	all, err := exclude.Parse(patterns, dir)
-	for _, x := range all {
-		if len(x.Globs) == 0 {
-			return nil, cli.Usage("--exclude", "%q is not below %q: give a path in the cluster, or one that starts with ./", x.Text, dir)
-		}
-	}
-	return all, err
 }
 
 func (r *adminRun) purge(dir string, opt admin.PurgeOptions, excluded exclude.List, summary bool) error {
@@ -125,6 +119,12 @@ func printPurge(w io.Writer, result *admin.PurgeResult, excluded exclude.List) e
 	}
 	if result.Kept > 0 {
 		lines = append(lines, fmt.Sprintf("Kept %s that had been opened, used or moved.", units.Count(result.Kept, "old file")))
+	}
+	if result.KeptTrees > 0 {
+		lines = append(lines, fmt.Sprintf("Kept %s whole, because of recent use.", units.Count(result.KeptTrees, "tree")))
+	}
+	for _, tree := range result.StoppedTrees {
+		lines = append(lines, fmt.Sprintf("Stopped within %q, which came into use after some of its files were removed.", tree))
 	}
 	if len(result.Volumes) > 0 {
 		lines = append(lines, fmt.Sprintf("Left out %s: %s.", units.Count(len(result.Volumes), "other volume"), firstPaths(result.Volumes)))

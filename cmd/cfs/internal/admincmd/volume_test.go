@@ -32,6 +32,18 @@ func testVolumeAndSnapshotCommands(t *testing.T) {
 		{"volume list /a --json", 0, `"used_inodes": 2`},
 		{"volume remove /", 1, "root volume"},
 
+		{"volume create /s --scratch", 0, "is ready"},
+		{"volume create /s/a,b", 0, "is ready"},
+		{"volume purge /s --older-than 3m", 0, "Nothing was removed"},
+		{"volume purge /s --older-than 3m --delete", 2, "at least 1d"},
+		{"volume purge /s --older-than 1d --tree-depth -1", 2, "must not be negative"},
+		{"volume purge /s --older-than 1d --exclude /a", 2, "is not below"},
+		{"volume purge /s --older-than 1d --exclude /s/typo", 0, "matched nothing"},
+		{"volume purge /s --older-than 1d --delete --exclude /s/typo", 2, `"/s/typo" does not exist`},
+		{"volume purge /s --older-than 1d --delete --exclude ./typo/*.pt", 2, `"/s/typo" does not exist`},
+		{"volume purge /s --older-than 1d --delete --exclude a,b --exclude b,c", 2, `"b,c" matches nothing`},
+		{"volume purge /s --older-than 1d --delete --exclude a,b --exclude *.keep --exclude /s/typo* --exclude /s/\\a,b", 0, "Removed 0 files"},
+
 		{"snapshot create /a one --json", 0, `"root_ino": "92`},
 		{"snapshot create /a one", 1, "already has a snapshot"},
 		{"snapshot create /a a/b", 2, "invalid snapshot name"},

@@ -72,6 +72,29 @@ func Parse(patterns []string, dir string) (List, error) {
 	return all, nil
 }
 
+// FixedPrefix returns the path below the top directory that every match starts with. It ends before
+// the first name that has a wildcard, and may be empty.
+func (x Pattern) FixedPrefix() string {
+	if len(x.Globs) != 1 {
+		return ""
+	}
+	var names []string
+	for _, part := range x.Globs[0] {
+		var name []byte
+		for i := 0; i < len(part); i++ {
+			if strings.IndexByte("*?[", part[i]) >= 0 {
+				return path.Join(names...)
+			}
+			if part[i] == '\\' && i+1 < len(part) {
+				i++
+			}
+			name = append(name, part[i])
+		}
+		names = append(names, string(name))
+	}
+	return path.Join(names...)
+}
+
 // SplitPath returns the names in a path, without empty ones and ".".
 func SplitPath(name string) []string {
 	return slices.DeleteFunc(strings.Split(name, "/"), func(part string) bool { return part == "" || part == "." })

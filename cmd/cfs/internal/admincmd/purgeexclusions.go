@@ -1,0 +1,79 @@
+package admincmd
+
+import (
+	"context"
+	"errors"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/exclude"
+	"github.com/claudefs/claudefs/cmd/internal/cli"
+)
+
+// purgeExclusions finds the patterns that are probably mistyped, because the files that they were
+// meant to protect would be removed.
+type purgeExclusions struct {
+	cluster  *admin.Client
+	dir      string
+	patterns exclude.List
+	removes  bool
+}
+
+// verify implements admin.PurgeOptions.Verify.
+func (v purgeExclusions) verify(ctx context.Context) error {
+	for _, x := range v.patterns {
+		if len(x.Globs) == 0 {
+			return cli.Usage("--exclude", "%q is not below %q: give a path in the cluster, or one that starts with ./", x.Text, v.dir)
+		}
+	}
+	if !v.removes {
+		return nil
+	}
+	if err := v.verifyLists(ctx); err != nil {
+		return err
+	}
+	return v.verifyPaths(ctx)
+}
+
+// verifyPaths requires that each pattern's path exists, up to its first wildcard.
+func (v purgeExclusions) verifyPaths(ctx context.Context) error {
+	for _, x := range v.patterns {
+		named := path.Join(v.dir, x.FixedPrefix())
+		_, err := v.cluster.Lookup(ctx, named)
+		if errors.Is(err, cfs.NotFound) || errors.Is(err, cfs.NotDir) {
+			return cli.Usage("--exclude", "not deleting, because %q protects nothing: %v", x.Text, err)
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// verifyLists requires that each pattern with a comma matches a name.
+func (v purgeExclusions) verifyLists(ctx context.Context) error {
+	lists := slices.DeleteFunc(slices.Clone(v.patterns), func(x exclude.Pattern) bool { return !strings.Contains(x.Text, ",") })
+	if len(lists) == 0 {
+		return nil
+	}
+	firstUnused := func() int { return slices.IndexFunc(lists, func(x exclude.Pattern) bool { return !x.Used }) }
+	search, stop := context.WithCancel(ctx)
+	defer stop()
+	_, err := v.cluster.Purge(search, v.dir, admin.PurgeOptions{OlderThan: time.Hour, Exclude: func(names []string) bool {
+		if lists.Match(names) && firstUnused() < 0 {
+			stop()
+		}
+		return false
+	}})
+	switch i := firstUnused(); {
+	case i < 0:
+		return nil
+	case err != nil:
+		return err
+	default:
+		return cli.Usage("--exclude", "not deleting, because %q matches nothing: a comma does not separate patterns, so repeat the flag for each", lists[i].Text)
+	}
+}
