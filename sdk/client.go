@@ -42,7 +42,7 @@ type Config struct {
 
 	// Root is the directory at which paths start. Empty means "/".
 	Root string
-	// ReadOnly rejects every change, and does not update access times.
+	// ReadOnly rejects every change. Reads still update access times, so that a purge knows of them.
 	ReadOnly bool
 	// User is the user to act as. Nil means the process's user and groups, with umask 022.
 	User *User
@@ -93,7 +93,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	}
 	c.conn, err = client.New(ctx, client.Config{
 		Servers: servers, ClusterID: cfg.ClusterID, Name: pki.ThisMachine() + ":" + filepath.Base(os.Args[0]),
-		TLS: identity.TLS(store), MemoryBytes: cfg.MemoryBytes, NoAtime: cfg.ReadOnly, WriteBehind: cfg.WriteBehind, Logger: log,
+		TLS: identity.TLS(store), MemoryBytes: cfg.MemoryBytes, WriteBehind: cfg.WriteBehind, Logger: log,
 	})
 	if err != nil {
 		return nil, err

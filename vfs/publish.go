@@ -220,6 +220,10 @@ func (f *File) CopyRange(ctx context.Context, dst *File, srcOff, dstOff, n uint6
 	return done, nil
 }
 
+// RecordRead makes the file count as read when it is closed. CopyRange alone does not, because it
+// also assembles files from temporary ones.
+func (f *File) RecordRead() { f.file.MayRead() }
+
 // copyBytes reads and writes the start of a range, and returns its length.
 func (f *File) copyBytes(ctx context.Context, dst *File, srcOff, dstOff, n uint64) (uint64, error) {
 	buf := make([]byte, min(n, copyBufferBytes))

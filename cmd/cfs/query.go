@@ -38,7 +38,7 @@ Administrators also have the views "deleted" and "deleted_gaps"; see "cfs query 
 
 The machine of "cfs mgmt" needs the program cfs-query, from the package claudefs-query.`
 
-const coldCaveat = `Reads are not recorded in snapshots, on noatime or read-only mounts, at the other site, or
+const coldCaveat = `Reads are not recorded in snapshots, on noatime mounts, at the other site, or
 from the caches of older clients. The index has access times as of its last scan, by default daily.
 "cfs admin volume purge" checks all that before it deletes.`
 

@@ -54,6 +54,7 @@ func (s *Store) copyData(ctx context.Context, src *source, dst *vfs.File, off, n
 	if n == 0 {
 		return nil
 	}
+	src.file.RecordRead()
 	var copied uint64
 	err := s.completions.outlast(ctx, func() error {
 		more, err := src.file.CopyRange(ctx, dst, off+copied, copied, n-copied)
