@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -39,9 +40,9 @@ func TestDeletedNamesTheUserAndTheSnapshot(t *testing.T) {
 	want := []string{
 		"removed /del/b/moved  " + restore + "--to cfs:/del/b/moved.restored cfs:/del second a/moved",
 		"renamed /del/a /del/b " + restore + "cfs:/del second a",
-		"replaced /del/a/old  " + restore + "cfs:/del second a/old",
+		"replaced /del/a/old  " + restore + "--to cfs:/del/b/old.restored cfs:/del second a/old",
 		"renamed /del/a/new /del/a/old ",
-		"removed /del/a/it's  " + restore + `cfs:/del second $'a/it\x27s'`,
+		"removed /del/a/it's  " + restore + `--to $'cfs:/del/b/it\x27s' cfs:/del second $'a/it\x27s'`,
 	}
 	list := func(path string) (lines []string) {
 		result, err := s.local.Deleted(ctx, path, 0, 0)
@@ -78,5 +79,68 @@ func wantDeletedViews(t *testing.T, s *server) {
 			s.post(token, "query", query).want(t, http.StatusForbidden, "only administrators")
 		}
 		s.post(token, "query", `{"sql":"SELECT 'deleted'"}`).want(t, http.StatusOK)
+	}
+}
+
+func TestUndoRestoresWholeTreesAndExposesNothing(t *testing.T) {
+	t.Parallel()
+	s, fs, ctx := startWith(t, newConfig(t)), dialFS(t, os.Getenv("CFS_SERVER")), t.Context()
+	testkit.Eventually(t, "the index", func() bool { return strings.Contains(s.get(s.admin, "index").body, `"state":"ready"`) })
+	write := func(names ...string) {
+		for _, name := range names {
+			must(t, errors.Join(fs.MkdirAll(ctx, path.Dir("/undo/"+name), 0o755), fs.WriteFile(ctx, "/undo/"+name, nil, 0o644)))
+		}
+	}
+	remove := func(names ...string) {
+		for _, name := range names {
+			must(t, fs.Remove(ctx, "/undo/"+name))
+		}
+	}
+	snapshot := func(action, name string) {
+		must(t, fs.Sync(ctx))
+		s.post(s.admin, "snapshots/"+action, `{"path":"/undo","name":"`+name+`"}`).want(t, http.StatusOK)
+	}
+	write("tree/a/1", "tree/b/2", "grown/1", "moved/key", "opened/key", "gone/sub/key")
+	for _, dir := range []string{"moved", "opened", "gone"} {
+		must(t, fs.Chmod(ctx, "/undo/"+dir, 0o700))
+	}
+	snapshot("create", "before")
+	defer snapshot("delete", "before")
+	write("grown/2", "late/1", "late/2")
+	remove("tree/a/1", "tree/a", "late/1", "grown/1", "grown/2", "grown")
+	snapshot("create", "within")
+	defer snapshot("delete", "within")
+	remove("tree/b/2", "tree/b", "tree", "late/2", "late", "moved/key", "opened/key", "gone/sub/key", "gone/sub", "gone")
+	must(t, errors.Join(fs.Rename(ctx, "/undo/moved", "/undo/alice"), fs.Chmod(ctx, "/undo/opened", 0o755)))
+	must(t, errors.Join(fs.Mkdir(ctx, "/undo/moved", 0o755), fs.Mkdir(ctx, "/undo/gone", 0o755), fs.Sync(ctx)))
+
+	search := func(name string, limit int) []mgmt.DeletedRecord {
+		result, err := s.local.Deleted(ctx, "/undo/"+name, 0, limit)
+		must(t, err)
+		return slices.DeleteFunc(result.Records, func(r mgmt.DeletedRecord) bool { return r.Event != "removed" })
+	}
+	testkit.Eventually(t, "the records", func() bool { return len(search("alice/key", 0)) == 1 })
+	for name, want := range map[string]struct {
+		names            uint64
+		restore, warning string
+	}{
+		"tree":         {4, "cfs:/undo before tree", ""},
+		"grown":        {2, "cfs:/undo before grown", "lacks 1 of 2"},
+		"late":         {2, "cfs:/undo within late", "lacks 1 of 2"},
+		"alice/key":    {0, "--to cfs:/undo/alice/key cfs:/undo within moved/key", ""},
+		"opened/key":   {0, "", "more users"},
+		"gone":         {2, "--to cfs:/undo/gone.restored cfs:/undo within gone", ""},
+		"gone/sub/key": {0, "", "more users"},
+	} {
+		records := search(name, 2)
+		if len(records) != 1 {
+			t.Errorf("%s: got %+v, want one row", name, records)
+			continue
+		}
+		r := records[0]
+		warns := strings.Contains(r.Warning, want.warning) && (r.Warning == "") == (want.warning == "")
+		if r.Names != want.names || strings.TrimPrefix(r.Restore, "cfs admin snapshot restore ") != want.restore || !warns {
+			t.Errorf("%s: got %+v, want %+v", name, r, want)
+		}
 	}
 }

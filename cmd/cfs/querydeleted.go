@@ -19,8 +19,11 @@ import (
 const deletedHelp = `Show who has removed, replaced or renamed the files at or below PATH, the newest first. That includes
 the renames of the directories above PATH. Only administrators may see this.
 
-Each row names the newest earlier snapshot that has the file, and a command that restores it
-without changing an existing file. "cfs mgmt" keeps the records for 30 days. A warning names each
+The removal of a tree is one row. Each row names the newest snapshot from before the change that has
+the file, and a command that restores it without changing an existing file. A warning says what
+that command cannot bring back.
+
+"cfs mgmt" keeps the records for 30 days. A warning names each
 time for which some are missing.
 
 PATH need not exist. It is a path inside a local mount of the cluster, or else a path in the
@@ -101,6 +104,11 @@ func cachedUserName(known map[uint32]string, uid uint32) string {
 }
 
 func warnOfMissingRecords(stderr io.Writer, found *mgmt.DeletedResult) {
+	for _, r := range found.Records {
+		if r.Warning != "" {
+			fmt.Fprintf(stderr, "warning: %s: %s\n", printable.Quote(r.Path), printable.Escape(r.Warning))
+		}
+	}
 	for _, g := range found.Gaps {
 		fmt.Fprintf(stderr, "warning: records are missing from %s to %s: %s\n", g.From.Format(time.RFC3339), g.To.Format(time.RFC3339), printable.Escape(g.Reason))
 	}

@@ -147,6 +147,7 @@ func Run(ctx context.Context, cfg client.Config, job Job) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+	s.client.DeclareRoot(job.Root) // The snapshot's schedule then spares it, like a mounted one.
 	result, err := run(ctx, s, job)
 	return result, cmp.Or(err, s.close(ctx))
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/perm"
 )
@@ -392,6 +393,22 @@ func TestNoReadReplacesFilesWithOtherExtents(t *testing.T) {
 		f.write("/p/large", strings.Repeat("large", 20_000), 0)
 		if r := must(f.restore(Job{Overwrite: true, NoRead: true})); r.Replaced != 2 || f.readBytes.Load() != 0 {
 			f.Errorf("replaced %d names and read %d bytes, want 2 and 0", r.Replaced, f.readBytes.Load())
+		}
+	})
+}
+
+func TestSnapshotIsInUseDuringItsRestore(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.mkdir("/a")
+		s := must(f.cluster.Admin.CreateSnapshot(f.ctx, "/a", "s"))
+		mounts := 0
+		job := Job{Root: s.Root, Dir: "/a", Sub: ".", To: "/b", Progress: func(Action, string, *Result) error {
+			mounts = must(f.cluster.Admin.MountedSnapshots(f.ctx)).Of(s).Count
+			return nil
+		}}
+		must(Run(f.ctx, f.cluster.AdminHost.ClientConfig(client.Config{NoAtime: true, Housekeeping: true}), job))
+		if mounts != 1 {
+			f.Errorf("the snapshot had %d users during its restore, want 1", mounts)
 		}
 	})
 }

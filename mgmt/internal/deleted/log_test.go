@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/mgmt/internal/parquetfile"
 )
 
 func must(t *testing.T, err error) {
@@ -53,7 +54,7 @@ func (f *fixture) find(dir string, limit int) (paths []string, gaps string) {
 	v, err := f.open(since)
 	must(f.t, err)
 	defer closeAll(v.files)
-	rows, err := v.search(f.t.Context(), &filter{[]string{dir}, since.UnixNano()}, limit)
+	rows, err := v.search(f.t.Context(), &filter{paths: []string{dir}, sinceNS: since.UnixNano()}, limit)
 	must(f.t, err)
 	for _, r := range rows {
 		paths = append(paths, r.rawPath())
@@ -164,4 +165,43 @@ func FuzzManifest(f *testing.F) {
 			}
 		}
 	})
+}
+
+// The files of release 0.5.0 lack the column dir.
+func TestReadsRowsWithoutDirectory(t *testing.T) {
+	type oldRow struct {
+		Path string `parquet:"path"`
+		Ino  uint64 `parquet:"ino,delta"`
+	}
+	name := filepath.Join(t.TempDir(), "old.parquet")
+	_, err := parquetfile.Write(name, func(yield func(oldRow, error) bool) { yield(oldRow{"/a", 7}, nil) })
+	must(t, err)
+	file, err := os.Open(name)
+	must(t, err)
+	defer file.Close()
+	found, err := searchSegment(file, &filter{paths: []string{"/"}}, 1)
+	must(t, err)
+	if len(found) != 1 || found[0].Ino != 7 || found[0].Dir != 0 {
+		t.Errorf("got %+v", found)
+	}
+}
+
+func TestTreeReachesBackBeyondTheAgeUpToAPause(t *testing.T) {
+	f := newFixture(t, 0)
+	f.remove(time.Hour, "/tree", "earlier")
+	first := f.next
+	f.remove(3*time.Minute, "/tree", strings.Fields("a b c d e f")...)
+	dir := cfs.Change{Kind: cfs.OpRmdir, Index: f.next, TimeNS: time.Now().UnixNano(), DirPath: "/", Name: "tree", Attr: cfs.Attr{Mode: cfs.ModeDir}}
+	must(t, f.Record(f.next, f.next+1, []cfs.Change{dir}, time.Now()))
+	f.want("", "/tree", "/tree/earlier")
+
+	since := time.Now().Add(-time.Minute)
+	v, err := f.open(since)
+	must(t, err)
+	defer closeAll(v.files)
+	rows, err := v.search(t.Context(), &filter{paths: []string{"/"}, sinceNS: since.UnixNano()}, 1)
+	must(t, err)
+	if v.older != 1 || rows[0].firstIndex() != first || rows[0].tree.names != 6 {
+		t.Errorf("got the tree %+v after %d older files, want it to begin at %d", rows[0].tree, v.older, first)
+	}
 }

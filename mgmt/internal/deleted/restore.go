@@ -6,19 +6,12 @@ import (
 	"errors"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/printable"
 )
-
-// restoredSuffix names the restored copy of a file whose name another has taken.
-const restoredSuffix = ".restored"
-
-// maxRestoredNames bounds the search for a free name.
-const maxRestoredNames = 16
 
 // listSnapshots returns the snapshots that users can restore from, the newest first.
 func listSnapshots(ctx context.Context, cluster *admin.Client) ([]admin.Snapshot, error) {
@@ -28,61 +21,62 @@ func listSnapshots(ctx context.Context, cluster *admin.Client) ([]admin.Snapshot
 	return all, err
 }
 
-// addSnapshots sets Snapshot and Restore in the records of the rows.
-func addSnapshots(ctx context.Context, cluster *admin.Client, rows []row, records []Record) error {
+// addSnapshots sets Snapshot, Restore, Names and Warning in the records of the rows.
+func addSnapshots(ctx context.Context, cluster *admin.Client, rows []match, records []Record) error {
 	if len(rows) == 0 {
 		return nil
+	}
+	for i, m := range rows {
+		if m.tree != nil {
+			records[i].Names = m.tree.names
+		}
 	}
 	snapshots, err := listSnapshots(ctx, cluster)
 	if err != nil {
 		return err
 	}
 	for _, s := range snapshots {
-		var open []int
-		var inos []cfs.Ino
-		for i := range rows {
-			if r := &rows[i]; records[i].Snapshot == "" && s.ID < r.Index && isBelow(path.Dir(r.rawPath()), s.Path) {
-				open, inos = append(open, i), append(inos, cfs.Ino(r.Ino))
-			}
-		}
-		paths, err := cluster.PathsInSnapshot(ctx, &s, inos)
-		if err != nil && !errors.Is(err, cfs.Stale) { // Its schedule may just have deleted it.
+		if err := addSnapshot(ctx, cluster, &s, rows, records, func(m *match) bool { return s.ID < m.firstIndex() }); err != nil {
 			return err
 		}
-		for _, i := range open {
-			found := paths[cfs.Ino(rows[i].Ino)]
-			if len(found) == 0 {
-				continue
-			}
-			target, err := restoreTarget(ctx, cluster, &rows[i])
-			if err != nil {
-				return err
-			}
-			records[i].Snapshot, records[i].Restore = snapshotPath(&s), restoreCommand(&s, found, rows[i].rawPath(), target)
+	}
+	// Of the snapshots from within the removal of a tree, the oldest has the most.
+	for _, s := range slices.Backward(snapshots) {
+		within := func(m *match) bool { return m.firstIndex() <= s.ID && s.ID < m.Index }
+		if err := addSnapshot(ctx, cluster, &s, rows, records, within); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// restoreTarget returns the record's path if that is free, or else a free one beside it. The files
-// of a directory can be restored into another that has its name.
-func restoreTarget(ctx context.Context, cluster *admin.Client, r *row) (string, error) {
-	dir, name := path.Split(r.rawPath())
-	target := r.rawPath()
-	for n := range maxRestoredNames {
-		attr, err := cluster.Lookup(ctx, target)
-		if errors.Is(err, cfs.NotFound) || errors.Is(err, cfs.NotDir) || err == nil && attr.IsDir() && r.Type == "dir" {
-			break
-		} else if err != nil {
-			return "", err
-		}
-		suffix := restoredSuffix
-		if n > 0 {
-			suffix += strconv.Itoa(n + 1)
-		}
-		target = dir + name[:min(len(name), cfs.MaxName-len(suffix))] + suffix
+// firstIndex returns the log index at which the change began.
+func (m *match) firstIndex() uint64 {
+	if m.tree != nil {
+		return m.tree.firstIndex
 	}
-	return target, nil
+	return m.Index
+}
+
+// addSnapshot offers a snapshot for the eligible rows that have none yet, if it has their files.
+func addSnapshot(ctx context.Context, cluster *admin.Client, s *admin.Snapshot, rows []match, records []Record, eligible func(*match) bool) error {
+	var open []int
+	var inos []cfs.Ino
+	for i := range rows {
+		if m := &rows[i]; records[i].Snapshot == "" && eligible(m) && isBelow(path.Dir(m.rawPath()), s.Path) {
+			open, inos = append(open, i), append(inos, cfs.Ino(m.Ino))
+		}
+	}
+	paths, err := cluster.PathsInSnapshot(ctx, s, inos)
+	for _, i := range open {
+		if found := paths[cfs.Ino(rows[i].Ino)]; len(found) > 0 && err == nil {
+			err = newUndo(cluster, s, &rows[i], found).describe(ctx, &records[i])
+		}
+	}
+	if errors.Is(err, cfs.Stale) { // Its schedule has just deleted it.
+		return nil
+	}
+	return err
 }
 
 func snapshotPath(s *admin.Snapshot) string { return path.Join(s.Path, cfs.SnapshotsDirName, s.Name) }
@@ -95,13 +89,9 @@ func restorePrefix(s *admin.Snapshot, flags string) string {
 	return "cfs admin snapshot restore " + flags + printable.ShellWord("cfs:"+s.Path) + " " + printable.ShellWord(s.Name)
 }
 
-// restoreCommand returns the command that copies a file to target, given its paths in a snapshot
-// and the one that it has lost. The command changes no existing file.
-func restoreCommand(s *admin.Snapshot, paths []string, lost, target string) string {
-	sub := paths[0]
-	if i := slices.IndexFunc(paths, func(sub string) bool { return path.Join(s.Path, sub) == lost }); i >= 0 {
-		sub = paths[i]
-	}
+// restoreCommand returns the command that copies the file sub of a snapshot to target. The command
+// changes no existing file.
+func restoreCommand(s *admin.Snapshot, sub, target string) string {
 	var flags string
 	if path.Join(s.Path, sub) != target {
 		flags = "--to " + printable.ShellWord("cfs:"+target) + " "

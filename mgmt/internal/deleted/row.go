@@ -31,6 +31,7 @@ type row struct {
 	Btime     int64   `parquet:"btime,timestamp(nanosecond:local)"` // 0 if it is unknown
 	UID       *uint32 `parquet:"uid,optional"`
 	Client    string  `parquet:"client,dict"`
+	Dir       uint64  `parquet:"dir,delta"` // that had the name; 0 in the files of release 0.5.0
 }
 
 func (r *row) setPath(name string) {
@@ -53,7 +54,7 @@ func rowsOf(c *cfs.Change) []row {
 	}
 	r := row{
 		Time: c.TimeNS, Index: c.Index, Event: Removed, Type: index.TypeName(c.Attr.Mode), Ino: uint64(c.Ino), Btime: c.Attr.BtimeNS,
-		UID: &c.UID, Client: index.Text(c.Client),
+		UID: &c.UID, Client: index.Text(c.Client), Dir: uint64(c.Dir),
 	}
 	if strings.HasPrefix(c.Client, cfs.ReplicatorName) {
 		r.UID, r.Client = nil, otherSite
@@ -71,6 +72,7 @@ func rowsOf(c *cfs.Change) []row {
 	other := r
 	other.Event, other.NewPath, other.Ino, other.Btime = Replaced, "", uint64(c.Other), 0
 	other.setPath(target)
+	other.Dir = uint64(c.NewDir)
 	if c.Flags == cfs.RenameExchange {
 		other.Event, other.NewPath, other.Type = Renamed, r.Path, ""
 	} else if !c.Attr.IsDir() {

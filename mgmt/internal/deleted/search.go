@@ -35,8 +35,10 @@ type Record struct {
 	Type     string    `json:"type" doc:"As in the view files. Empty if it is unknown."`
 	UID      *uint32   `json:"uid" doc:"The user who made the change. Null if that was at the other site."`
 	Client   string    `json:"client"`
-	Snapshot string    `json:"snapshot" doc:"The newest earlier snapshot that has the file, as PATH/.snapshots/NAME. Empty if there is none."`
+	Snapshot string    `json:"snapshot" doc:"The newest snapshot from before the change began that has the file, as PATH/.snapshots/NAME. Empty if there is none."`
 	Restore  string    `json:"restore" doc:"The command that restores the file from it."`
+	Names    uint64    `json:"names" doc:"The names below a removed directory that were removed with it. They have no records of their own here."`
+	Warning  string    `json:"warning" doc:"What the command cannot restore, or why there is none."`
 }
 
 // Result is the answer to a search.
@@ -49,6 +51,8 @@ type Result struct {
 // view is one version of a Log. Its files stay readable when the Log removes them.
 type view struct {
 	files []*os.File // oldest first
+	// older counts the first files, which end before the view's time. A tree may have begun in them.
+	older int
 	gaps  []Gap
 }
 
@@ -58,9 +62,6 @@ func (l *Log) open(since time.Time) (*view, error) {
 	defer l.mu.Unlock()
 	m, v := l.m.clone(), &view{}
 	for _, s := range m.Segments {
-		if s.Last.Before(since) {
-			continue
-		}
 		switch f, err := os.Open(l.path(s.Name)); {
 		case errors.Is(err, os.ErrNotExist):
 			m.addGap(s.First, s.Last, "a file with records is missing")
@@ -68,6 +69,9 @@ func (l *Log) open(since time.Time) (*view, error) {
 			closeAll(v.files)
 			return nil, err
 		default:
+			if s.Last.Before(since) && v.older == len(v.files) {
+				v.older++
+			}
 			v.files = append(v.files, f)
 		}
 	}
@@ -92,7 +96,7 @@ func closeAll(files []*os.File) {
 }
 
 // Search returns the newest records at or below a path within an age, and the renames of the
-// directories above it, which it follows. It asks the cluster which snapshots have the files.
+// directories above it, which it follows. The removal of a tree is one record. It asks the cluster which snapshots have the files.
 func (l *Log) Search(ctx context.Context, cluster *admin.Client, name string, age time.Duration, limit int) (*Result, error) {
 	if !path.IsAbs(name) {
 		return nil, cfs.Errorf("", cfs.Invalid, "invalid path %q: want an absolute path in the cluster", name)
@@ -103,7 +107,7 @@ func (l *Log) Search(ctx context.Context, cluster *admin.Client, name string, ag
 		return nil, err
 	}
 	defer closeAll(v.files)
-	rows, err := v.search(ctx, &filter{[]string{index.Text(path.Clean(name))}, since.UnixNano()}, limit+1)
+	rows, err := v.search(ctx, &filter{paths: []string{index.Text(path.Clean(name))}, sinceNS: since.UnixNano()}, limit+1)
 	if err != nil {
 		return nil, err
 	}
@@ -117,10 +121,17 @@ func (l *Log) Search(ctx context.Context, cluster *admin.Client, name string, ag
 	return result, addSnapshots(ctx, cluster, rows, result.Records)
 }
 
+// match is a row that a search has selected.
+type match struct {
+	row
+	tree *tree // nil unless it is the removal of a directory
+}
+
 // search returns the newest rows that match, the newest first.
-func (v *view) search(ctx context.Context, f *filter, limit int) (found []row, _ error) {
-	for _, file := range slices.Backward(v.files) {
-		if len(found) == limit {
+func (v *view) search(ctx context.Context, f *filter, limit int) (found []match, _ error) {
+	for i, file := range slices.Backward(v.files) {
+		complete := len(found) == limit || i < v.older
+		if complete && len(f.trees.open) == 0 {
 			break
 		}
 		rows, err := searchSegment(file, f, limit-len(found))
@@ -135,10 +146,14 @@ func (v *view) search(ctx context.Context, f *filter, limit int) (found []row, _
 
 // key has the columns that a search needs of every row.
 type key struct {
-	Time    int64  `parquet:"time,timestamp(nanosecond:local)"`
-	Path    string `parquet:"path"`
-	NewPath string `parquet:"new_path"`
-	Type    string `parquet:"type,dict"`
+	Time    int64   `parquet:"time,timestamp(nanosecond:local)"`
+	Index   uint64  `parquet:"log_index,delta"`
+	Event   string  `parquet:"event,dict"`
+	Path    string  `parquet:"path"`
+	NewPath string  `parquet:"new_path"`
+	Type    string  `parquet:"type,dict"`
+	Ino     uint64  `parquet:"ino,delta"`
+	UID     *uint32 `parquet:"uid,optional"`
 }
 
 // filter selects the rows of a path. It must see them from the newest to the oldest.
@@ -146,6 +161,7 @@ type filter struct {
 	// paths has that path, and those that it had before the renames of directories.
 	paths   []string
 	sinceNS int64
+	trees   treeFolder
 }
 
 func (f *filter) matches(k key) (matched bool) {
@@ -176,7 +192,7 @@ func isBelow(name, dir string) bool {
 }
 
 // searchSegment returns the last rows of a file that match, in order.
-func searchSegment(file *os.File, f *filter, limit int) (found []row, _ error) {
+func searchSegment(file *os.File, f *filter, limit int) (found []match, _ error) {
 	var keys []key
 	for k, err := range readRows[key](file, 0) {
 		if err != nil {
@@ -185,9 +201,10 @@ func searchSegment(file *os.File, f *filter, limit int) (found []row, _ error) {
 		keys = append(keys, k)
 	}
 	var wanted []int
-	for n := len(keys) - 1; n >= 0 && len(wanted) < limit; n-- {
-		if f.matches(keys[n]) {
-			wanted = append(wanted, n)
+	trees := map[int]*tree{}
+	for n, k := range slices.Backward(keys) {
+		if !f.trees.fold(&k) && len(wanted) < limit && f.matches(k) {
+			wanted, trees[n] = append(wanted, n), f.trees.begin(&k)
 		}
 	}
 	if len(wanted) == 0 {
@@ -200,7 +217,7 @@ func searchSegment(file *os.File, f *filter, limit int) (found []row, _ error) {
 			return nil, err
 		}
 		if n == wanted[len(found)] {
-			found = append(found, r)
+			found = append(found, match{r, trees[n]})
 		}
 		n++
 		if len(found) == len(wanted) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/dirsettings"
@@ -44,6 +45,8 @@ func (f *adminFlags) snapshotRestoreCommand() *cobra.Command {
 			if job.To, err = r.clusterPath(to); err != nil {
 				return err
 			}
+		} else if err := r.checkOriginalPlace(s, &job); err != nil {
+			return err
 		}
 		return r.restoreSnapshot(job, settings)
 	})
@@ -62,6 +65,19 @@ copy itself, except that a file goes into an existing directory. Missing parents
 	cmd.Flags().BoolVar(&job.Delete, "delete", false, "delete files that are not in the snapshot")
 	cmd.Flags().BoolVar(&job.DryRun, "dry-run", false, "list the changes without making them")
 	return cmd
+}
+
+// checkOriginalPlace refuses to restore a SUBPATH to its old path if that is now open to more users.
+// Another user's directory may have taken the name of its parent.
+func (r *adminRun) checkOriginalPlace(s *admin.Snapshot, job *treecopy.Job) error {
+	if job.Sub == "." {
+		return nil
+	}
+	err := r.CheckRestore(r.ctx, s, job.Sub, path.Join(s.Path, job.Sub), job.Overwrite)
+	if errors.Is(err, cfs.Denied) {
+		return cfs.Errorf("", cfs.Denied, "%v: choose the place with --to", err)
+	}
+	return err
 }
 
 // RestoredSnapshot is the result of "cfs admin snapshot restore".

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 )
 
@@ -87,4 +89,36 @@ func testVolumeAndSnapshotCommands(t *testing.T) {
 			t.Errorf("%q: status %d, output %q; want status %d and %q", c.args, code, out, c.code, c.want)
 		}
 	}
+}
+
+func TestRestoreRefusesAPlaceThatIsMoreOpen(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		cluster, ctx := testcluster.New(t, testcluster.Options{World: testWorld}), t.Context()
+		c := cluster.NewClient(t, client.Config{})
+		create := func(dir cfs.Ino, name string, mode uint32) cfs.Ino {
+			a, err := c.Create(ctx, cfs.Cred{}, dir, name, mode, 0, "", true)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return a.Ino
+		}
+		run := func(args string, wantCode int, want string) {
+			code, stdout, stderr := runAdmin(t, append(strings.Fields(args), "--server", cluster.Addrs[0])...)
+			if code != wantCode || !strings.Contains(stdout+stderr, want) {
+				t.Errorf("%q: status %d, output %q; want status %d and %q", args, code, stdout+stderr, wantCode, want)
+			}
+		}
+		private := create(cfs.RootIno, "latest", cfs.ModeDir|0o700)
+		create(private, "key", cfs.ModeRegular|0o644)
+		create(private, "own", cfs.ModeRegular|0o600)
+		run("snapshot create / s", 0, "Created")
+		if err := c.Rename(ctx, cfs.Cred{}, cfs.RootIno, "latest", cfs.RootIno, "old", 0); err != nil {
+			t.Fatal(err)
+		}
+		create(cfs.RootIno, "latest", cfs.ModeDir|0o755)
+		run("snapshot restore / s latest/key", 1, "more users")
+		run("snapshot restore / s latest", 1, "more users")
+		run("snapshot restore / s latest/own", 0, "Restored 1 name")
+		run("snapshot restore / s latest/key --to /latest/key", 0, "Restored 1 name")
+	})
 }

@@ -27,7 +27,13 @@ const columns: Column<DeletedRecord>[] = [
     title: "Restore with",
     layout: "wrap",
     width: "25%",
-    cell: (r) => (r.restore ? <Name>{r.restore}</Name> : "no snapshot"),
+    cell: (r) => (
+      <>
+        {r.restore && <Name>{r.restore}</Name>}
+        {r.warning && <div>{r.warning}</div>}
+        {!r.snapshot && "no snapshot"}
+      </>
+    ),
   },
 ];
 
