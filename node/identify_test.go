@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"crypto/x509"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -155,4 +156,27 @@ func TestCallOnce(t *testing.T) {
 			t.Error(err)
 		}
 	}
+}
+
+// A server that has signed for itself with a clock that was ahead is accepted again once the clocks
+// are right. A clock that is behind changes nothing.
+func TestCertificateOutlastsAWrongClock(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		cfg := aloneConfig(t, t.TempDir())
+		cfg.Listen, cfg.TLS = freeAddrs(t, 1)[0], true
+		const year = 365 * 24 * time.Hour
+		for _, cfg.ClockOffset = range []time.Duration{0, -year, year, 0} {
+			n := start(t, cfg)
+			testkit.Eventually(t, "the authority is recorded", func() bool { return n.raft.Map().CA != "" })
+			own := []*x509.Certificate{n.trust.store.Identity().Cert}
+			for _, now := range []time.Time{n.cfg.now(), time.Now()} {
+				if _, err := n.trust.store.Judge(own, now); err != nil {
+					t.Errorf("with the clock off by %v, at %v: %v", cfg.ClockOffset, now, err)
+				}
+			}
+			if err := n.Close(); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
 }

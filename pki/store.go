@@ -330,10 +330,16 @@ func Anonymous() *tls.Config {
 }
 
 // Judge says who a peer is by the certificates that it has shown, the first of which is its own.
+//
+// It accepts a certificate whose validity has not begun. The authority never signs ahead of time, so
+// that only shows that a clock is or was wrong, and a refusal would also prevent the renewal.
 func (s *Store) Judge(certs []*x509.Certificate, now time.Time) (cfs.Principal, error) {
 	id := s.Identity()
 	if id == nil {
 		return cfs.Principal{}, cfs.Errorf("certificate", cfs.Denied, "cannot be verified, because this machine has no identity")
+	}
+	if now.Before(certs[0].NotBefore) {
+		now = certs[0].NotBefore
 	}
 	return Judge(certs[0], id.Authority, id.Who.ClusterID, now)
 }
