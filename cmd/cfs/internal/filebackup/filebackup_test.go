@@ -18,6 +18,9 @@ func TestFind(t *testing.T) {
 		name, id, err string
 	}{
 		{series, "latest", "a2", "<nil>"},
+		{[]Backup{backup("a1", "x", "/", "index=1"), backup("a2", "x", "/", "index=2")}, "latest", "a2", "<nil>"},
+		{[]Backup{backup("a2", "x", "/", "index=2"), backup("a1", "x", "/", "index=1")}, "latest", "", "a2 is later"},
+		{[]Backup{backup("a2", "x", "/", "index=2", incompleteTag), backup("a1", "x", "/", "index=1")}, "latest", "a1", "<nil>"},
 		{series, "b", "b3", "<nil>"},
 		{series, "a", "", "ambiguous"},
 		{series[:1], "", "", "no backup"},

@@ -59,6 +59,29 @@ func (b Backup) sameSeries(other Backup) bool {
 	return b.Identity == other.Identity && b.Path == other.Path
 }
 
+// follows reports whether the cluster's log shows that b has a later state than other. Their dates
+// may say otherwise, because they come from clocks.
+func (b Backup) follows(other Backup) bool {
+	known := b.sameSeries(other) && b.logIndex != 0 && other.logIndex != 0
+	return known && b.logIndex > other.logIndex
+}
+
+// checkLatest returns an error if a complete backup in the list has a later state than the one with
+// the latest date.
+func checkLatest(list []Backup, latest Backup) error {
+	later := latest
+	for _, b := range list {
+		if b.Complete && b.follows(later) {
+			later = b
+		}
+	}
+	if later.ID == latest.ID {
+		return nil
+	}
+	return cfs.Errorf("", cfs.Invalid, `"latest" is ambiguous, because a clock was wrong: backup %.8s has the latest date (%s), but %.8s is later in the cluster's log; pass an ID`,
+		latest.ID, latest.Created.Format(time.RFC3339), later.ID)
+}
+
 func seriesTags(identity, dir string) []string {
 	return []string{productTag, identityPrefix + identity, pathPrefix + escaped(dir).Encode()}
 }
@@ -126,6 +149,11 @@ func find(list []Backup, name string) (Backup, error) {
 	case 0:
 		return Backup{}, cfs.Errorf("", cfs.NotFound, `no backup matches %q: see "cfs backup list"`, name)
 	case 1:
+		if name == "latest" {
+			if err := checkLatest(list, matches[0]); err != nil {
+				return Backup{}, err
+			}
+		}
 		return matches[0], nil
 	}
 	const maxShown = 4

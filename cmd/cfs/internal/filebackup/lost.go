@@ -131,6 +131,9 @@ func (r *lostRestore) choose(ctx context.Context, name string) (backups []Backup
 	}
 	for _, b := range slices.Backward(list) {
 		if name == "latest" && b.Complete && b.Identity == r.identity && !slices.ContainsFunc(backups, b.sameSeries) {
+			if err := checkLatest(list, b); err != nil {
+				return nil, err
+			}
 			backups = append(backups, b)
 		}
 	}
