@@ -414,6 +414,18 @@ func TestCopySharesData(t *testing.T) {
 	}
 }
 
+func TestCopyIsAUseOfItsSource(t *testing.T) {
+	g := start(t, Config{})
+	b := g.bucket()
+	g.put(b, "base", noise(3, 1<<20))
+	before := value(g.stat(b + "/base")).AtimeNS
+	value(g.copyKey(b, "base", "copy"))
+	ino := value(g.stat(b + "/base")).Ino
+	if after := value(g.server.cfg.Client.GetAttr(t.Context(), ino)).AtimeNS; after <= before {
+		t.Errorf("the access time went from %d to %d", before, after)
+	}
+}
+
 func TestSmallObjectRequestCounts(t *testing.T) {
 	g := start(t, Config{}).as(1000, 1000)
 	b, data := g.bucket(), noise(4, 4096)

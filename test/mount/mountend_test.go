@@ -227,4 +227,8 @@ func TestNoAtime(t *testing.T) {
 			t.Errorf("%s: from %v to %v", option, before, after)
 		}
 	}
+	path := harness.Mount(t, c, "ro", "-o", "ro").Point + "/noatime"
+	before := posixcheck.Stat(t, path).Atim
+	posixcheck.SameBytes(t, "ro", path, []byte("x"))
+	testkit.Eventually(t, "a read-only mount records its read", func() bool { return posixcheck.Stat(t, path).Atim != before })
 }
