@@ -10,7 +10,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// sharedBits are the bits of a directory's mode that let other users than its owner list or enter it.
+// sharedBits are the bits of a directory's mode that let users besides its owner list or enter it.
 const sharedBits = 0o055
 
 // pathStep is an inode on a path, with what decides who gets past it.

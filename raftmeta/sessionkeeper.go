@@ -254,11 +254,10 @@ func (k *sessionKeeper) end(ctx context.Context, reasons map[cfs.SessionID]strin
 		return s.suspended
 	}
 	var ops []cfs.Op
-	var ending []cfs.SessionID
 	for _, id := range slices.Sorted(maps.Keys(reasons)) {
 		if len(ops) < fsm.MaxOps && k.update(id, fenceIfSuspended) {
 			k.cfg.Logger.Info("expiring session", "session", id, "reason", reasons[id])
-			ops, ending = append(ops, cfs.Op{Kind: cfs.OpExpireSession, Sess: id}), append(ending, id)
+			ops = append(ops, cfs.Op{Kind: cfs.OpExpireSession, Sess: id})
 		}
 	}
 	if len(ops) == 0 {

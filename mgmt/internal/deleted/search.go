@@ -96,7 +96,8 @@ func closeAll(files []*os.File) {
 }
 
 // Search returns the newest records at or below a path within an age, and the renames of the
-// directories above it, which it follows. The removal of a tree is one record. It asks the cluster which snapshots have the files.
+// directories above it, which it follows. The removal of a tree is one record. It asks the
+// cluster which snapshots have the files.
 func (l *Log) Search(ctx context.Context, cluster *admin.Client, name string, age time.Duration, limit int) (*Result, error) {
 	if !path.IsAbs(name) {
 		return nil, cfs.Errorf("", cfs.Invalid, "invalid path %q: want an absolute path in the cluster", name)

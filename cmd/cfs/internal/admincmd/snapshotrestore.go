@@ -67,8 +67,8 @@ copy itself, except that a file goes into an existing directory. Missing parents
 	return cmd
 }
 
-// checkOriginalPlace refuses to restore a SUBPATH to its old path if that is now open to more users.
-// Another user's directory may have taken the name of its parent.
+// checkOriginalPlace refuses to restore a SUBPATH to its old path if that is now open to more
+// users. Another user's directory may have taken the name of its parent.
 func (r *adminRun) checkOriginalPlace(s *admin.Snapshot, job *treecopy.Job) error {
 	if job.Sub == "." {
 		return nil
