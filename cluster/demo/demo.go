@@ -57,10 +57,7 @@ func Run(ctx context.Context, opt Options) (err error) {
 	if err := opt.check(); err != nil {
 		return err
 	}
-	d := &demo{opt: opt, out: &printer{w: opt.Out, terminal: opt.Terminal}}
-	if d.tools, err = findTools(ctx); err != nil {
-		return err
-	}
+	d := &demo{opt: opt, out: &printer{w: opt.Out, terminal: opt.Terminal}, tools: findTools(ctx)}
 	if d.dir, err = makeDir(opt.Dir); err != nil {
 		return err
 	}
@@ -99,14 +96,15 @@ type step struct {
 func (d *demo) steps() []step {
 	const always = true
 	long, mount := !d.opt.Quick, d.noMount == ""
+	hasGo := d.tools.goCommand != ""
 	return slices.DeleteFunc([]step{
 		{always, "Check this machine", d.look},
 		{long, "Measure the disk with fio: direct, 1 MiB, queue depth 8", d.fioRates},
 		{long && mount, "Measure writes to sparse device files, in a separate cluster", d.freshRate},
 		{always, fmt.Sprintf("Start %d nodes of %d devices of %s", d.opt.Nodes, d.opt.Devices, units.Format(d.opt.DeviceSizeBytes)), d.start},
-		{always, "Copy a tree of Go's source into the cluster", d.copyTree},
+		{always, "Copy a tree of small files into the cluster", d.copyTree},
 		{long, "Verify the tree with empty caches, byte for byte", d.verify},
-		{long && mount, "Build a Go program inside the mount and run it", d.build},
+		{long && mount && hasGo, "Build a Go program inside the mount and run it", d.build},
 		{always, "Measure sequential throughput, alternating with the local disk", d.sequentialRates},
 		{always, "Write a large file, and check its SHA-256 with empty caches", d.bigFile},
 		{mount, "Read it twice through a cache directory", d.passthrough},
@@ -156,6 +154,9 @@ func (d *demo) look(context.Context) error {
 	d.out.result("working in %s; %s of each device is prewritten for the measurements", d.dir, units.Format(d.sizes.prewriteBytes))
 	if d.noMount != "" {
 		d.out.result("%s: using the Go SDK instead of a mount, without passthrough and eBPF", d.noMount)
+	}
+	if d.tools.goCommand == "" {
+		d.out.result("Go is not installed: the tree is generated, and nothing is built in the mount")
 	}
 	return os.Mkdir(filepath.Join(d.dir, localDirName), 0o700)
 }

@@ -45,31 +45,29 @@ type sizes struct {
 
 // tools are the programs that the demo runs.
 type tools struct {
-	goCommand string
+	goCommand string // empty without Go
 	goSource  string // Go's own src
 	fio       string // empty where there is none
 }
 
-// findTools looks for what the demo needs.
-func findTools(ctx context.Context) (tools, error) {
-	const op = "check this machine"
+// findTools looks for the programs that the demo can use. It needs none of them.
+func findTools(ctx context.Context) tools {
 	var t tools
-	var err error
-	if t.goCommand, err = exec.LookPath("go"); err != nil {
-		t.goCommand = "/usr/local/go/bin/go" // where the tarball of go.dev goes
-	}
-	cmd := exec.CommandContext(ctx, t.goCommand, "env", "GOROOT")
-	cmd.Env = append(os.Environ(), "GOTOOLCHAIN=local")
-	out, err := cmd.Output()
-	if err != nil {
-		return t, cfs.Errorf(op, cfs.NotFound, "the workloads need Go (%w): install it, or start a cluster without workloads with \"cfs demo up\"", err)
-	}
-	t.goSource, err = filepath.EvalSymlinks(filepath.Join(strings.TrimSpace(string(out)), "src"))
-	if err != nil {
-		return t, cfs.Errorf(op, cfs.NotFound, "cannot find Go's source tree: %w", err)
-	}
 	t.fio, _ = exec.LookPath("fio")
-	return t, nil
+	goCommand, err := exec.LookPath("go")
+	if err != nil {
+		goCommand = "/usr/local/go/bin/go" // where the tarball of go.dev goes
+	}
+	cmd := exec.CommandContext(ctx, goCommand, "env", "GOROOT")
+	cmd.Env = append(os.Environ(), "GOTOOLCHAIN=local")
+	root, err := cmd.Output()
+	if err != nil {
+		return t
+	}
+	if source, err := filepath.EvalSymlinks(filepath.Join(strings.TrimSpace(string(root)), "src")); err == nil {
+		t.goCommand, t.goSource = goCommand, source
+	}
+	return t
 }
 
 // planSizes fits the demo to the disk: it prewrites less where there is little room.

@@ -126,13 +126,13 @@ func (d *demo) verify(ctx context.Context) error {
 	return err
 }
 
-// copyTree copies Go's src into the mount.
+// copyTree copies the source tree into the mount.
 func (d *demo) copyTree(ctx context.Context) error {
-	var only []string
-	if d.opt.Short || d.opt.Quick {
-		only = shortTree
+	source, only, err := d.sourceTree()
+	if err != nil {
+		return err
 	}
-	list, err := listTree(ctx, d.tools.goSource, treeDir, only, umask())
+	list, err := listTree(ctx, source, treeDir, only, umask())
 	if err != nil {
 		return err
 	}
@@ -168,7 +168,7 @@ func (d *demo) copyTree(ctx context.Context) error {
 	d.tree = list
 	d.want.add(list...)
 	rate := perSecond(int64(len(files)), took)
-	d.out.result("%s files, %s, from %s in %s: %.0f files a second", count(len(files)), units.Format(d.want.bytes), d.tools.goSource, seconds(took), rate)
+	d.out.result("%s files, %s, from %s in %s: %.0f files a second", count(len(files)), units.Format(d.want.bytes), source, seconds(took), rate)
 	return nil
 }
 

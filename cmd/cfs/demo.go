@@ -37,7 +37,8 @@ rates beside the local disk's, reads through a cache directory and over NFS, res
 kills the leader and verifies every byte. Without root or /dev/fuse, it uses the SDK instead of a
 mount.
 
-Needs Go, whose source is the tree. Removes everything at the end unless --keep is given.`,
+The tree is Go's source, or generated if Go is not installed. Removes everything at the end unless
+--keep is given.`,
 		Args: cobra.NoArgs,
 		// The demo and its subcommands start servers and mounts that outlive them.
 		PersistentPreRunE: func(*cobra.Command, []string) error { return closeInheritedOnExec() },
