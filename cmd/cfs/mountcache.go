@@ -1,6 +1,9 @@
 package main
 
 import (
+	"errors"
+	"io/fs"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -30,12 +33,27 @@ func (f *mountFlags) checkCache() error {
 		}
 		return nil
 	}
+	if isDirList(f.CacheDir) {
+		return cli.Usage("--cache-dir", "%q is a list, but a mount has one cache directory: combine the drives in a RAID 0, or name one of them", f.CacheDir)
+	}
 	dir, err := filepath.Abs(f.CacheDir)
 	if err != nil {
 		return cfs.E("--cache-dir", cfs.KindOf(err), err)
 	}
 	f.CacheDir = dir
 	return nil
+}
+
+// isDirList reports whether text is a list or a pattern of directories. The name of an existing
+// directory is neither, whatever it contains.
+func isDirList(text string) bool {
+	for dir := filepath.Clean(text); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if name := filepath.Base(dir); strings.ContainsAny(name, ":,;*") || strings.HasSuffix(name, " ") {
+			_, err := os.Stat(dir)
+			return errors.Is(err, fs.ErrNotExist)
+		}
+	}
+	return false
 }
 
 // checkCacheOutside refuses a cache directory whose path leads through the mount point. Once the

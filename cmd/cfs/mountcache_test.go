@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"os"
+	"strings"
 	"testing"
 )
 
@@ -23,6 +24,23 @@ func TestCacheDirectoryMustBeOutsideTheMount(t *testing.T) {
 			if err := f.checkCacheOutside(dir + point); (err != nil) != refused {
 				t.Errorf("%s for a mount at %s: got %v", cache, point, err)
 			}
+		}
+	}
+}
+
+func TestCacheDirListIsRefused(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.Mkdir(dir+"/pci-0000:01", 0o755); err != nil {
+		t.Fatal(err)
+	}
+	for text, refused := range map[string]bool{
+		"/nvme0:/nvme1": true, "/nvme0,/nvme1": true, "/nvme0 /nvme1": true, "/nvme*/cache": true, "a:b": true,
+		dir + "/new cache": false, dir + "/pci-0000:01": false, dir + "/pci-0000:01/cache": false,
+	} {
+		f := &mountFlags{}
+		f.CacheDir, f.CacheSize = text, 1<<30
+		if err := f.checkCache(); (err != nil) != refused || refused && !strings.Contains(err.Error(), "RAID 0") {
+			t.Errorf("%q: %v", text, err)
 		}
 	}
 }
