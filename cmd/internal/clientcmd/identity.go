@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/spf13/pflag"
 
@@ -50,6 +51,32 @@ func (f *Identity) AddToken(fl *pflag.FlagSet) {
 
 // Open returns the identity for the cluster of servers, or nil for plain text.
 func (f *Identity) Open(ctx context.Context, servers []string, clusterID string, log *slog.Logger) (*pki.Store, error) {
+	store, err := f.locate(ctx, servers, clusterID, log)
+	serverDir := localServerIdentity(servers)
+	if store != nil || err != nil || f.Admin || serverDir == "" {
+		return store, err
+	}
+	// The socket admits root without a certificate, but shards go to the other servers over TLS.
+	if !f.TLS {
+		return nil, cli.Usage("--tls", "the cluster uses TLS, and a server's socket reaches only that server: remove --tls off")
+	}
+	return pki.OpenStore(serverDir)
+}
+
+// localServerIdentity returns the identity directory of a server whose unix socket is among
+// servers, or "" if there is none that uses TLS.
+func localServerIdentity(servers []string) string {
+	for _, addr := range servers {
+		socket, ok := strings.CutPrefix(addr, "unix:")
+		if dir := filepath.Join(filepath.Dir(socket), identity.ServerDir); ok && pki.Exists(dir) {
+			return dir
+		}
+	}
+	return ""
+}
+
+// locate returns the identity that the flags select, or nil if there is none.
+func (f *Identity) locate(ctx context.Context, servers []string, clusterID string, log *slog.Logger) (*pki.Store, error) {
 	if !f.TLS {
 		if f.Token != "" || f.Dir != "" {
 			return nil, cli.Usage("--tls", "off cannot be combined with --token or --identity-dir")
@@ -70,6 +97,8 @@ func (f *Identity) Open(ctx context.Context, servers []string, clusterID string,
 		if err := f.recordServers(store.Dir(), servers); err != nil && log != nil {
 			log.Warn("cannot record the servers, so later commands need --server", "err", err)
 		}
+	case err != nil && isFile(f.Token):
+		err = cli.Usage("--token", "%q is the path of a file: write @ before it to use the file's content", f.Token)
 	case errors.Is(err, identity.ErrNotFound) && f.Dir != "":
 		err = fmt.Errorf("%w; enrol with --token", err)
 	case errors.Is(err, identity.ErrNotFound):
@@ -78,6 +107,11 @@ func (f *Identity) Open(ctx context.Context, servers []string, clusterID string,
 		err = fmt.Errorf("%w; pass --tls off if the cluster was created without TLS", err)
 	}
 	return store, ExplainDial(err)
+}
+
+func isFile(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && !info.IsDir()
 }
 
 // TokenRole returns the role of the token, or cfs.RoleNone if that is unknown.
