@@ -93,6 +93,9 @@ func (v *survey) stepQuorum() string {
 			down = append(down, fmt.Sprintf("node %d (%s)", s.Node.ID, s.Node.Addr))
 		}
 	}
+	if v.Map.Version == 0 && len(v.Reply.AwaitedSeeds) > 0 {
+		return fmt.Sprintf("The new cluster awaits its seed nodes. Start %s, or check their logs.", strings.Join(down, " and "))
+	}
 	return fmt.Sprintf(`Start or reconnect %s. If most voters are lost permanently, see "cfs server recover --help".`, strings.Join(down, " and "))
 }
 

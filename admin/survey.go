@@ -64,6 +64,7 @@ func (c *Client) inspectAll(ctx context.Context) (*conn.State, []conn.Inspection
 	if err != nil {
 		return nil, nil, err
 	}
+	addAwaitedSeeds(s)
 	servers := c.conn().Inspect(ctx, s.Map.Nodes...)
 	var denied error
 	for _, v := range servers {
@@ -104,5 +105,18 @@ func (v *survey) markUnreachableDown() {
 	}
 	for i := range v.Map.Devices {
 		mark(v.Map.Devices[i].ID.Node(), &v.Map.Devices[i].State)
+	}
+}
+
+// addAwaitedSeeds completes the map of a new cluster, which lacks a seed or its address until a
+// leader has heard from it.
+func addAwaitedSeeds(s *conn.State) {
+	for _, seed := range s.Reply.AwaitedSeeds {
+		id := cfs.NodeID(seed.Id)
+		if i := slices.IndexFunc(s.Map.Nodes, func(n cfs.Node) bool { return n.ID == id }); i >= 0 {
+			s.Map.Nodes[i].Addr = seed.Addr
+		} else {
+			s.Map.Nodes = append(s.Map.Nodes, cfs.Node{ID: id, Addr: seed.Addr, Voter: true, State: cfs.StateUp})
+		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
+	"slices"
 )
 
 // Status returns this node's own view of the cluster. It reads the usage of every group.
@@ -34,4 +35,15 @@ func (n *Node) serveStatus(r *wire.Request) (wire.Response, error) {
 		status.RefusedPurges = nil
 	}
 	return wire.Response{Body: status}, nil
+}
+
+// awaitedSeeds returns the voters from which no leader has had a heartbeat yet.
+func (n *Node) awaitedSeeds(m *cfs.Map) (seeds []*wirepb.Node) {
+	for _, member := range n.roster.Load().Members {
+		heard := func(v cfs.Node) bool { return v.ID == member.ID && v.Addr != "" }
+		if !member.Learner && !slices.ContainsFunc(m.Nodes, heard) {
+			seeds = append(seeds, &wirepb.Node{Id: uint32(member.ID), Addr: member.Addr})
+		}
+	}
+	return seeds
 }

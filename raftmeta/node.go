@@ -227,6 +227,7 @@ func (n *Node) status(brief bool) *wirepb.StatusReply {
 		LastIndex:    n.indexes.end.Load(),
 		Voter:        n.votes(),
 		MasterKey:    n.MasterKey().Bytes(),
+		AwaitedSeeds: n.awaitedSeeds(m),
 	}
 	if ls := n.leading.Load(); ls != nil {
 		m, r.Gateways = ls.topology.WithUsage(m), ls.gateways.list(time.Now())

@@ -9024,6 +9024,7 @@ type StatusReply struct {
 	MasterKey       []byte                 `protobuf:"bytes,19,opt,name=master_key,json=masterKey,proto3" json:"master_key,omitempty"`                      // fingerprint of the key that encrypts the replica
 	FileBackup      *FileBackup            `protobuf:"bytes,30,opt,name=file_backup,json=fileBackup,proto3" json:"file_backup,omitempty"`                   // absent if the server does not know
 	Mutes           []*Mute                `protobuf:"bytes,31,rep,name=mutes,proto3" json:"mutes,omitempty"`                                               // only for administrators, servers and monitors
+	AwaitedSeeds    []*Node                `protobuf:"bytes,90,rep,name=awaited_seeds,json=awaitedSeeds,proto3" json:"awaited_seeds,omitempty"`             // voters that the map has no address for, with their seed's
 	// The rest comes only from the leader.
 	StalledVoters        []uint32           `protobuf:"varint,20,rep,packed,name=stalled_voters,json=stalledVoters,proto3" json:"stalled_voters,omitempty"` // that do not append to their logs
 	SessionFaults        []*SessionFault    `protobuf:"bytes,21,rep,name=session_faults,json=sessionFaults,proto3" json:"session_faults,omitempty"`
@@ -9219,6 +9220,13 @@ func (x *StatusReply) GetFileBackup() *FileBackup {
 func (x *StatusReply) GetMutes() []*Mute {
 	if x != nil {
 		return x.Mutes
+	}
+	return nil
+}
+
+func (x *StatusReply) GetAwaitedSeeds() []*Node {
+	if x != nil {
+		return x.AwaitedSeeds
 	}
 	return nil
 }
@@ -13265,7 +13273,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05users\x18\x02 \x03(\rR\x05users\x12\x16\n" +
 	"\x06claims\x18\x03 \x03(\x06R\x06claims\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05brief\x18\x01 \x01(\bR\x05brief\"\xa9\r\n" +
+	"\x05brief\x18\x01 \x01(\bR\x05brief\"\xe3\r\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -13294,7 +13302,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"master_key\x18\x13 \x01(\fR\tmasterKey\x12:\n" +
 	"\vfile_backup\x18\x1e \x01(\v2\x19.claudefs.wire.FileBackupR\n" +
 	"fileBackup\x12)\n" +
-	"\x05mutes\x18\x1f \x03(\v2\x13.claudefs.wire.MuteR\x05mutes\x12%\n" +
+	"\x05mutes\x18\x1f \x03(\v2\x13.claudefs.wire.MuteR\x05mutes\x128\n" +
+	"\rawaited_seeds\x18Z \x03(\v2\x13.claudefs.wire.NodeR\fawaitedSeeds\x12%\n" +
 	"\x0estalled_voters\x18\x14 \x03(\rR\rstalledVoters\x12B\n" +
 	"\x0esession_faults\x18\x15 \x03(\v2\x1b.claudefs.wire.SessionFaultR\rsessionFaults\x12+\n" +
 	"\x06losses\x18\x19 \x03(\v2\x13.claudefs.wire.LossR\x06losses\x12<\n" +
@@ -13875,48 +13884,49 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	76,  // 127: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
 	104, // 128: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
 	140, // 129: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
-	137, // 130: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
-	95,  // 131: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
-	97,  // 132: claudefs.wire.StatusReply.mapped_files:type_name -> claudefs.wire.MappedFile
-	143, // 133: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
-	15,  // 134: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
-	139, // 135: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
-	61,  // 136: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
-	60,  // 137: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
-	102, // 138: claudefs.wire.StatusReply.write_space:type_name -> claudefs.wire.WriteSpace
-	101, // 139: claudefs.wire.StatusReply.overdue_snapshots:type_name -> claudefs.wire.OverdueSnapshot
-	144, // 140: claudefs.wire.StatusReply.refused_purges:type_name -> claudefs.wire.PurgeRefusal
-	103, // 141: claudefs.wire.WriteSpace.refusal:type_name -> claudefs.wire.SpaceRefusal
-	56,  // 142: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
-	54,  // 143: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
-	108, // 144: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	109, // 145: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	108, // 146: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	112, // 147: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	113, // 148: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	114, // 149: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	119, // 150: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	93,  // 151: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	118, // 152: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	145, // 153: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	116, // 154: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
-	117, // 155: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
-	135, // 156: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
-	128, // 157: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	19,  // 158: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	128, // 159: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	128, // 160: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	131, // 161: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
-	128, // 162: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	128, // 163: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	128, // 164: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	135, // 165: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	92,  // 166: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	167, // [167:167] is the sub-list for method output_type
-	167, // [167:167] is the sub-list for method input_type
-	167, // [167:167] is the sub-list for extension type_name
-	167, // [167:167] is the sub-list for extension extendee
-	0,   // [0:167] is the sub-list for field type_name
+	66,  // 130: claudefs.wire.StatusReply.awaited_seeds:type_name -> claudefs.wire.Node
+	137, // 131: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	95,  // 132: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
+	97,  // 133: claudefs.wire.StatusReply.mapped_files:type_name -> claudefs.wire.MappedFile
+	143, // 134: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	15,  // 135: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
+	139, // 136: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	61,  // 137: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
+	60,  // 138: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
+	102, // 139: claudefs.wire.StatusReply.write_space:type_name -> claudefs.wire.WriteSpace
+	101, // 140: claudefs.wire.StatusReply.overdue_snapshots:type_name -> claudefs.wire.OverdueSnapshot
+	144, // 141: claudefs.wire.StatusReply.refused_purges:type_name -> claudefs.wire.PurgeRefusal
+	103, // 142: claudefs.wire.WriteSpace.refusal:type_name -> claudefs.wire.SpaceRefusal
+	56,  // 143: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	54,  // 144: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	108, // 145: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	109, // 146: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	108, // 147: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	112, // 148: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	113, // 149: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	114, // 150: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	119, // 151: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	93,  // 152: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	118, // 153: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	145, // 154: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	116, // 155: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
+	117, // 156: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
+	135, // 157: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
+	128, // 158: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	19,  // 159: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	128, // 160: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	128, // 161: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	131, // 162: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
+	128, // 163: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	128, // 164: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	128, // 165: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	135, // 166: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	92,  // 167: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	168, // [168:168] is the sub-list for method output_type
+	168, // [168:168] is the sub-list for method input_type
+	168, // [168:168] is the sub-list for extension type_name
+	168, // [168:168] is the sub-list for extension extendee
+	0,   // [0:168] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
