@@ -32,10 +32,14 @@ func (n *Node) checkMasterKey() error {
 	if err != nil || key.IsZero() {
 		return err
 	}
-	if _, err := n.cfg.MasterKeys.Find(key); err != nil {
-		return cfs.E("data directory "+n.cfg.DataDir, cfs.Denied, err)
+	_, mismatch := n.cfg.MasterKeys.Find(key)
+	if mismatch == nil {
+		return nil
 	}
-	return nil
+	if ok, err := n.mayCorrectKey(); ok || err != nil {
+		return err
+	}
+	return cfs.E("data directory "+n.cfg.DataDir, cfs.Denied, mismatch)
 }
 
 // recordMasterKey records the key of an encrypted cluster, once the leader has accepted it. A

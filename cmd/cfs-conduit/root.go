@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"os"
 	"strconv"
 	"strings"
 
@@ -91,6 +92,10 @@ func (f *flags) run(cmd *cobra.Command) error {
 	secret, err := f.secret.load(cmd, func(path string) { log.Info("created a new secret", "file", path) })
 	if err != nil {
 		return err
+	}
+	// A refusal would stop a conduit whose sites were paired with this secret.
+	if info, err := os.Stat(secret); err == nil && !info.IsDir() {
+		log.Warn("--secret: the secret is the path of a file, which is easy to guess: write @ before the path, and pair the sites again")
 	}
 	registry := prometheus.NewRegistry()
 	c, err := conduit.Start(conduit.Config{
