@@ -122,6 +122,7 @@ type space struct {
 	stuck     bool        // the cleaner has nothing to move records to: its reserve went bad
 	hostFull  bool        // the file system below had no room: what was never written is not written before the next checkpoint
 	fullOver  bool        // nor is what was: it takes new room for that too
+	borrowed  int         // free segments that ReadSpeed will return to the list
 	fruitless int         // segments cleaned since puts got one
 	lastSeq   uint64
 }
@@ -230,7 +231,7 @@ func floor(to uint8) int {
 // comingLocked reports whether waiting can bring a stream a prepared segment.
 func (l *Log) comingLocked(to uint8) bool {
 	sp := &l.space
-	if sp.preparing || sp.spare() > floor(to) {
+	if sp.preparing || sp.borrowed > 0 || sp.spare() > floor(to) {
 		return true
 	}
 	if len(sp.dead) > 0 && !sp.fullOver {

@@ -34,7 +34,7 @@ func (f *adminFlags) benchCommand() *cobra.Command {
 Then writes and reads through the cluster from this machine. Prints a row for each part, marks
 outliers, and names what limits the cluster.
 
-A run takes at most two minutes and slows other work meanwhile. It writes only temporary files,
+A run takes at most two minutes and slows other work meanwhile. It writes only temporary data,
 up to a tenth of the free space. The exit status is 1 if a part could not be measured.`
 	cmd.Flags().DurationVar(&step, "step", bench.DefaultStep, "duration of each of the up to 10 steps")
 	return cmd
@@ -81,12 +81,11 @@ func printBench(w io.Writer, result *bench.Result) error {
 		if row.Kind == bench.Sync {
 			figure = fmt.Sprintf("%.2f ms/sync", float64(row.LatencyNS)/1e6)
 		}
-		if row.Empty {
-			detail += " (empty)"
-		}
 		switch {
 		case row.Error != "":
 			t.Row(row.Name, "-", "FAILED", row.Error)
+		case row.Empty:
+			t.Row(row.Name, figure, "UNKNOWN", detail+" (empty)")
 		case row.Outlier:
 			t.Row(row.Name, figure, "SLOW", detail)
 		case row.Kind != bench.Path: // The links' rows summarize the others.
@@ -100,5 +99,9 @@ func printBench(w io.Writer, result *bench.Result) error {
 	if result.Limit != "" {
 		limit = fmt.Sprintf("%s, at about %s/s of reads for all clients together", result.Limit, units.Format(result.LimitBytesPerSecond))
 	}
-	return cli.PrintLines(w, "", "outliers: "+cmp.Or(strings.Join(result.Outliers, ", "), "none"), "limit: "+limit)
+	none := "none"
+	if n := len(result.Unjudged); n > 0 {
+		none = "unknown, because " + units.Count(n, "drive") + " had no written blocks to read"
+	}
+	return cli.PrintLines(w, "", "outliers: "+cmp.Or(strings.Join(result.Outliers, ", "), none), "limit: "+limit)
 }

@@ -25,3 +25,11 @@ func TestPrintBench(t *testing.T) {
 		}
 	}
 }
+
+func TestPrintBenchGivesNoVerdictOnEmptyDrives(t *testing.T) {
+	var out strings.Builder
+	err := printBench(&out, &bench.Result{Unjudged: []string{"drive 1/0"}, Rows: []*bench.Row{{Kind: bench.Drive, Name: "drive 1/0", Empty: true}}})
+	if got := out.String(); err != nil || !strings.Contains(got, "UNKNOWN") || !strings.Contains(got, "outliers: unknown") {
+		t.Errorf("got %q, error %v", got, err)
+	}
+}

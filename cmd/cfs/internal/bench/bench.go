@@ -47,7 +47,7 @@ type Row struct {
 	Detail         string     `json:"detail,omitempty"`
 	BytesPerSecond uint64     `json:"bytes_per_second,omitempty"`
 	LatencyNS      uint64     `json:"latency_ns,omitempty"`
-	Empty          bool       `json:"empty,omitempty"` // a drive without data, which may seem faster
+	Empty          bool       `json:"empty,omitempty"` // only unwritten blocks were read
 	Outlier        bool       `json:"outlier"`
 	Error          string     `json:"error,omitempty"` // why the part was not measured
 }
@@ -56,6 +56,7 @@ type Row struct {
 type Result struct {
 	Rows     []*Row   `json:"rows"`
 	Outliers []string `json:"outliers"` // the names of those rows
+	Unjudged []string `json:"unjudged"` // the names of the Empty drives
 	Limit    string   `json:"limit"`    // the part that limits the cluster; empty if unknown
 	// LimitBytesPerSecond is the rate at which that part lets all clients together read.
 	LimitBytesPerSecond uint64 `json:"limit_bytes_per_second"`

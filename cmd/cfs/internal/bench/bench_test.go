@@ -151,7 +151,10 @@ func TestJudgesSyncsAndNewDrives(t *testing.T) {
 	for range 3 {
 		rows = append(rows, &Row{Kind: Drive, BytesPerSecond: 2}, &Row{Kind: Drive, BytesPerSecond: 7, Empty: true})
 	}
-	if r := judge(rows); !slices.Equal(r.Outliers, []string{"slow"}) || r.Limit != "the drives" || r.LimitBytesPerSecond != 12 {
-		t.Errorf("got %+v", r)
+	if r := judge(rows); !slices.Equal(r.Outliers, []string{"slow"}) || r.Limit != "" || len(r.Unjudged) != 3 {
+		t.Errorf("with empty drives: %+v", r)
+	}
+	if r := judge(filter(rows, func(r *Row) bool { return !r.Empty })); r.Limit != "the drives" || r.LimitBytesPerSecond != 6 {
+		t.Errorf("without them: %+v", r)
 	}
 }

@@ -14,8 +14,6 @@ const (
 	// A sync is one above syncFactor times the median, unless it takes less than fastSync.
 	syncFactor = 4
 	fastSync   = time.Millisecond
-	// minPeers is the least number of drives with data that are compared only with each other.
-	minPeers = 3
 	// nonVoter is the Detail of a metadata disk that no commit waits for.
 	nonVoter = "not a voter"
 )
@@ -26,10 +24,8 @@ func judge(rows []*Row) *Result {
 		return filter(rows, func(r *Row) bool { return r.Kind == kind && r.Error == "" })
 	}
 	drives, links := measured(Drive), measured(Network)
-	markSlow(drives)
-	if used := filter(drives, func(r *Row) bool { return !r.Empty }); len(used) >= minPeers {
-		markSlow(used) // New drives must not make these look slow.
-	}
+	written := filter(drives, func(r *Row) bool { return !r.Empty })
+	markSlow(written)
 	markSlow(links)
 	slowLink := map[cfs.NodeID]bool{}
 	for _, r := range links {
@@ -39,14 +35,19 @@ func judge(rows []*Row) *Result {
 	markSlow(paths)
 	markSlowSyncs(filter(measured(Sync), func(r *Row) bool { return r.Detail != nonVoter }))
 
-	result := &Result{Rows: rows, Outliers: []string{}}
+	result := &Result{Rows: rows, Outliers: []string{}, Unjudged: []string{}}
 	for _, r := range rows {
 		if r.Outlier {
 			result.Outliers = append(result.Outliers, r.Name)
 		}
+		if r.Empty {
+			result.Unjudged = append(result.Unjudged, r.Name)
+		}
 	}
-	result.limitBy(drives, "the drives")
-	result.limitBy(links, "the network between the servers")
+	if len(result.Unjudged) == 0 { // Any of those drives could be the limit.
+		result.limitBy(drives, "the drives")
+		result.limitBy(links, "the network between the servers")
+	}
 	return result
 }
 
