@@ -2,8 +2,8 @@
 # Runs the tests that need an NVMe device or an older kernel in the guest of hack/vm.sh. Builds
 # the test binaries here and boots the kernel series of CFS_VM_KERNELS (6.1, 6.12 and 5.10).
 #   usage: hack/vm-test.sh [nvme] [posix] [nfs]      (default: all)
-#     nvme    device tests, on the first kernel: three controllers with logical blocks of 512,
-#             4096 and 512 bytes
+#     nvme    device tests, on the first kernel: four controllers with logical blocks of 512,
+#             4096, 512 and 512 bytes, the last with multipath
 #     posix   two mounts of a cluster, on every kernel
 #     nfs     the NFS client of the first kernel, against gateways on this machine, and across failovers
 # It fails if the machine cannot be started; make deps-vm installs what it needs.
@@ -47,7 +47,7 @@ if [[ ${1:-} == guest ]]; then
     run "a log on each device" tests nvme nvme.test -test.run '^TestDeviceLog$' -device.path=/dev/nvme0n1,/dev/ng0n1,/dev/ng1n1
     # Emulated, a seed takes seconds; on the host they take their full number.
     run "log crash recovery" tests nvme nvme.test -test.run '^TestCrashes$' -crash.seeds=20
-    run "controller reset" tests nvme nvme.test -test.run '^TestDeviceReset$' -device.reset=/dev/ng0n1,/dev/nvme1n1
+    run "controller reset" tests nvme nvme.test -test.run '^TestDeviceReset$' -device.reset=/dev/ng0n1,/dev/nvme1n1,/dev/ng3n1
     run "device removal" tests nvme nvme.test -test.run '^TestDeviceVanishes$' -device.vanish=/dev/ng2n1,/dev/nvme1n1
     run "engines on a block device" tests iopath iopath.test -test.run '^TestDevice$' -engine.path=/dev/nvme0n1 -engine.poll
     run "engines on a character device" tests iopath iopath.test -test.run '^TestDeviceCommands' -engine.path=/dev/ng0n1
@@ -97,7 +97,7 @@ done
 # Each suite gets a fresh guest, so that it does not inherit the other's dirty pages or memory use.
 status=0
 if [[ -n $nvme ]]; then
-  hack/vm.sh --kernel "${kernels[0]}" --nvme 3 --nvme-size 1G --nvme-block 512,4096,512 --modules ext4 \
+  hack/vm.sh --kernel "${kernels[0]}" --nvme 4 --nvme-size 1G --nvme-block 512,4096,512,512 --multipath 3 --modules ext4 \
     --timeout 900 -- hack/vm-test.sh guest nvme || status=$?
 fi
 for series in ${posix:+"${kernels[@]}"}; do

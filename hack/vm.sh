@@ -6,6 +6,7 @@
 #     --nvme N              NVMe controllers, each with one namespace: /dev/nvme0n1, /dev/ng0n1, ... (default: 1)
 #     --nvme-size SIZE      size of each namespace, in the syntax of truncate(1) (default: 1G)
 #     --nvme-block B[,B..]  logical block size of each namespace: 512 or 4096 (default: 512)
+#     --multipath I[,I..]   put these controllers, counted from 0, into subsystems, as dual-port drives are
 #     --modules M[,M..]     kernel modules to load before the command; modprobe works in the guest too
 #     --tap DEVICE          connect the guest's eth0 to this existing tap device (default: no network)
 #     --memory MIB          guest memory, which also holds writes to its root file system (default: 3072)
@@ -22,12 +23,12 @@ cache=${CFS_VM_CACHE:-${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/claudefs/vm}
 fail() { echo "vm: $*" >&2; exit 125; }
 
 read -r series _ <<<"${CFS_VM_KERNELS:-6.1}"
-controllers=1 size=1G blocks=512 modules= tap= memory=3072 seconds=300 check=
+controllers=1 size=1G blocks=512 multipath= modules= tap= memory=3072 seconds=300 check=
 while (($#)); do
   case $1 in
   --check) check=yes; shift; continue ;;
   --) shift; break ;;
-  --kernel | --nvme | --nvme-size | --nvme-block | --modules | --tap | --memory | --timeout) (($# > 1)) || fail "$1 needs a value" ;;
+  --kernel | --nvme | --nvme-size | --nvme-block | --multipath | --modules | --tap | --memory | --timeout) (($# > 1)) || fail "$1 needs a value" ;;
   *) sed -n '4,/^set /{/^set /!s/^# \{0,1\}//p}' "${BASH_SOURCE[0]}" >&2; fail "unknown option $1" ;;
   esac
   case $1 in
@@ -35,6 +36,7 @@ while (($#)); do
   --nvme) controllers=$2 ;;
   --nvme-size) size=$2 ;;
   --nvme-block) blocks=$2 ;;
+  --multipath) multipath=$2 ;;
   --modules) modules=$2 ;;
   --tap) tap=$2 ;;
   --memory) memory=$2 ;;
@@ -110,9 +112,14 @@ nvme=()
 IFS=, read -ra block <<<"$blocks"
 for ((i = 0; i < controllers; i++)); do
   truncate -s "$size" "$run/nvme$i.img"
+  subsystem=
+  if [[ ,$multipath, == *,$i,* ]]; then
+    nvme+=(-device "nvme-subsys,id=subsystem$i,nqn=cfs$i")
+    subsystem=,subsys=subsystem$i
+  fi
   nvme+=(
     -drive "file=$run/nvme$i.img,if=none,id=drive$i,format=raw,cache=writeback,discard=unmap"
-    -device "nvme,id=nvme$i,serial=cfs$i"
+    -device "nvme,id=nvme$i,serial=cfs$i$subsystem"
     -device "nvme-ns,bus=nvme$i,drive=drive$i,nsid=1,logical_block_size=${block[i % ${#block[@]}]},physical_block_size=4096,eui64=$((0x5254000000000001 + i))"
   )
 done

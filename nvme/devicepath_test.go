@@ -172,6 +172,10 @@ func controllerDir(t *testing.T, path string) string {
 	t.Helper()
 	for _, class := range []string{"/sys/class/nvme-generic", "/sys/class/block"} {
 		if dir, err := filepath.EvalSymlinks(filepath.Join(class, filepath.Base(path), "device")); err == nil {
+			// With multipath, that is the subsystem.
+			if states, _ := filepath.Glob(filepath.Join(dir, "nvme*/state")); len(states) > 0 {
+				return filepath.Dir(states[0])
+			}
 			return dir
 		}
 	}

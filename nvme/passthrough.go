@@ -32,7 +32,7 @@ const (
 	// does not say what the device takes.
 	maxDiscardBytes = 1 << 30
 	// maxTries bounds how often a command is sent. The pauses between double from
-	// retryWait to maxRetryWait, 2.3 s in all, which a controller's reset may take;
+	// retryWait to maxRetryWait, 2.3 s in all, not counting a reset with multipath;
 	// longer ones, up to maxDeviceWait, are the device's own wish.
 	maxTries      = 9
 	retryWait     = 10 * time.Millisecond
@@ -52,6 +52,7 @@ type passthrough struct {
 	shift   uint // logical blocks are of 1 << shift bytes
 	discard int64
 	adm     admin
+	paths   subsystemDir // set once a command has worked
 
 	eng   iopath.Engine
 	cmdr  iopath.Commander
@@ -92,6 +93,8 @@ func openPassthrough(path string, st *syscall.Stat_t, eng iopath.Engine, wait ti
 		d.closeFiles()
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
+	// Not earlier: EINVAL for the first command means that the kernel cannot send it at all.
+	d.paths = system.subsystemOf(st.Rdev)
 	return d, nil
 }
 
@@ -333,7 +336,17 @@ func (d *passthrough) run(b *commandBatch, what string) error {
 		}
 		err := d.cmdr.Commands(d.file, iopath.CommandIO, b.cmds)
 		// The driver says EINTR of commands that a reset of the controller took away.
-		again := errors.Is(err, syscall.EINTR)
+		noPath := d.paths != "" && errors.Is(err, syscall.EINVAL)
+		again := errors.Is(err, syscall.EINTR) || noPath
+		if again && d.paths.recovering() {
+			// A drive may take minutes to become ready, so the count starts when it is.
+			try = 0
+			if _, err := d.keepFailed(b, what, try); err != nil {
+				return err
+			}
+			d.pause(pathPoll)
+			continue
+		}
 		if err != nil && (!again || try == maxTries) {
 			return d.failedAt(b.firstUnanswered(), what, err)
 		}
