@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/healthcheck"
 	"github.com/claudefs/claudefs/internal/printable"
+	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // A part is slow if it takes slowFactor times as long as the median of its kind, and also longer
@@ -20,6 +21,14 @@ const (
 	slowService   = 10 * time.Millisecond
 	slowRoundTrip = 20 * time.Millisecond
 	slowRead      = 50 * time.Millisecond
+	slowSync      = 20 * time.Millisecond
+)
+
+const (
+	// brokenSync makes a metadata disk slow whatever its peers take, because most may be as slow.
+	brokenSync = 100 * time.Millisecond
+	// crashLoop is the number of crashes in an hour from which Health warns.
+	crashLoop = 3
 )
 
 // criticalWarnings describes the bits of an NVMe drive's critical warning.
@@ -33,6 +42,38 @@ func (h *Health) checkHosts(v *survey) {
 	h.checkHostSetup(v)
 	h.limit("drives' warnings", func() { h.checkDriveAlarms(v) })
 	h.limit("slow drives and servers", func() { h.checkSlowServers(v, h.checkSlowDrives(v)) })
+	h.limit("slow metadata disks", func() { h.checkSlowMetadataDisks(v) })
+	h.limit("crashing servers", func() { h.checkCrashes(v) })
+}
+
+func (h *Health) checkSlowMetadataDisks(v *survey) {
+	syncs := map[cfs.NodeID]time.Duration{}
+	for _, s := range v.servers {
+		host := s.Reply.GetHost()
+		// Such a sync may have waited for the shards of a device file.
+		contended := host.GetLoaded() && slices.ContainsFunc(s.Reply.GetDevices(), (*wirepb.DeviceInfo).GetSharesMetadataDisk)
+		if s.Node.Voter && host.GetSyncNs() > 0 && !contended {
+			syncs[s.Node.ID] = time.Duration(host.SyncNs)
+		}
+	}
+	slow := map[cfs.NodeID]string{}
+	for id, took := range syncs {
+		if took >= brokenSync {
+			slow[id] = took.Round(time.Millisecond).String()
+		}
+	}
+	eachSlow(syncs, slowSync, func(id cfs.NodeID, comparison string) { slow[id] = comparison })
+	for _, id := range slices.Sorted(maps.Keys(slow)) {
+		h.report(healthcheck.MetadataDiskSlow, "the metadata disk of node %d is slow: a sync takes %s", id, slow[id])
+	}
+}
+
+func (h *Health) checkCrashes(v *survey) {
+	for _, s := range v.servers {
+		if crashes := s.Reply.GetHost().GetCrashes(); crashes >= crashLoop {
+			h.report(healthcheck.NodeCrashing, "node %d has crashed %d times in the last hour", s.Node.ID, crashes)
+		}
+	}
 }
 
 // checkHostSetup reports each finding once, because servers are usually installed alike.

@@ -28,3 +28,30 @@ func TestHostWarnings(t *testing.T) {
 		t.Errorf("got %s with %q, want %q", h.State, h.Warnings, want)
 	}
 }
+
+func TestSlowMetadataDisks(t *testing.T) {
+	for name, c := range map[string]struct {
+		syncMS         [3]uint64
+		loaded, shared bool
+		want           int
+	}{
+		"all fast":               {syncMS: [3]uint64{1, 1, 15}},
+		"all on spinning disks":  {syncMS: [3]uint64{25, 30, 30}},
+		"one slow":               {syncMS: [3]uint64{1, 1, 30}, want: 1},
+		"most slow":              {syncMS: [3]uint64{1, 400, 400}, want: 2},
+		"all slow under load":    {syncMS: [3]uint64{400, 400, 400}, loaded: true, want: 3},
+		"shared with busy drive": {syncMS: [3]uint64{1, 400, 400}, loaded: true, shared: true},
+	} {
+		v := &survey{}
+		for i, ms := range c.syncMS {
+			v.servers = append(v.servers, conn.Inspection{Node: cfs.Node{ID: cfs.NodeID(i + 1), Voter: true}, Reply: &wirepb.InspectReply{
+				Host: &wirepb.HostReport{SyncNs: ms * 1e6, Loaded: c.loaded}, Devices: []*wirepb.DeviceInfo{{SharesMetadataDisk: c.shared}},
+			}})
+		}
+		var h Health
+		h.checkSlowMetadataDisks(v)
+		if len(h.Warnings) != c.want {
+			t.Errorf("%s: %q", name, h.Warnings)
+		}
+	}
+}

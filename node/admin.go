@@ -195,5 +195,6 @@ func (n *Node) inspect() *wirepb.InspectReply {
 		reply.FailedDevices = append(reply.FailedDevices, &wirepb.FailedDevice{Id: uint32(f.id), Path: f.path, Error: f.err.Error(), Awaited: f.missing})
 	}
 	n.host.Report(reply)
+	reply.Host.Crashes = uint32(n.crashes.Recent())
 	return reply
 }

@@ -55,6 +55,8 @@ const (
 	DeviceGrown             Code = "device-grown"
 	DeviceSlow              Code = "device-slow"
 	NodeSlow                Code = "node-slow"
+	MetadataDiskSlow        Code = "metadata-disk-slow"
+	NodeCrashing            Code = "node-crashing"
 	MetadataVolatile        Code = "metadata-volatile"
 	FastPathMissing         Code = "fast-path-missing"
 	MixedVersions           Code = "mixed-versions"

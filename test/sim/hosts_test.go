@@ -86,3 +86,51 @@ func TestHealthNamesSlowHostsButNotLoad(t *testing.T) {
 		want(alarm)
 	})
 }
+
+// failingChecks returns the codes of the failing checks, apart from those about backups.
+func failingChecks(t *testing.T, c *testcluster.Cluster) []string {
+	t.Helper()
+	status, err := c.Await(t.Context(), func(s *admin.Status) bool { return s.Health.State == admin.Healthy })
+	posixcheck.Must(t, err)
+	return slices.DeleteFunc(status.Health.Failing, func(code string) bool { return strings.Contains(code, "backup") })
+}
+
+func TestHealthNamesSlowMetadataDisks(t *testing.T) {
+	simhost.Run(t, 1, func(t *testing.T, w *simhost.World) {
+		var delay atomic.Int64
+		c := testcluster.New(t, testcluster.Options{World: w, Servers: 3, Configure: func(cfg *node.Config) {
+			cfg.SyncDelay = func() time.Duration { return time.Duration(delay.Load()) }
+		}})
+		delay.Store(int64(200 * time.Millisecond))
+		writeAndRead(t, c, 1, 2*time.Second, 45*time.Second)
+		if got := failingChecks(t, c); !slices.Equal(got, []string{"metadata-disk-slow"}) {
+			t.Errorf("with three slow disks: %q", got)
+		}
+		delay.Store(0)
+		writeAndRead(t, c, 1, 2*time.Second, 12*time.Second)
+		if got := failingChecks(t, c); len(got) > 0 {
+			t.Errorf("after their repair: %q", got)
+		}
+	})
+}
+
+func TestHealthNamesCrashesButNotRestarts(t *testing.T) {
+	simhost.Run(t, 1, func(t *testing.T, w *simhost.World) {
+		c := testcluster.New(t, testcluster.Options{World: w, Servers: 3})
+		s := c.Servers[2]
+		for i, step := range []struct {
+			end  func()
+			want []string
+		}{{}, {}, {}, {}, {end: s.Kill}, {end: s.CutPower}, {s.Kill, []string{"node-crashing"}}, {nil, []string{"node-crashing"}}} {
+			if step.end != nil {
+				step.end()
+			}
+			s.Start()
+			_, err := s.Node(t.Context())
+			posixcheck.Must(t, err)
+			if got := failingChecks(t, c); !slices.Equal(got, step.want) {
+				t.Errorf("after start %d: %q, want %q", i, got, step.want)
+			}
+		}
+	})
+}

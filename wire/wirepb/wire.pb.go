@@ -10589,7 +10589,9 @@ type HostReport struct {
 	VolatileStorage []byte                 `protobuf:"bytes,1,opt,name=volatile_storage,json=volatileStorage,proto3" json:"volatile_storage,omitempty"` // what holds the data directory, if that is in memory
 	ReadNs          uint64                 `protobuf:"varint,2,opt,name=read_ns,json=readNs,proto3" json:"read_ns,omitempty"`                           // of a shard, without other requests in flight
 	RoundTrips      []*RoundTrip           `protobuf:"bytes,3,rep,name=round_trips,json=roundTrips,proto3" json:"round_trips,omitempty"`
-	Loaded          bool                   `protobuf:"varint,4,opt,name=loaded,proto3" json:"loaded,omitempty"` // its CPUs or its link may have been saturated recently
+	Loaded          bool                   `protobuf:"varint,4,opt,name=loaded,proto3" json:"loaded,omitempty"`                // its CPUs or its link may have been saturated recently
+	SyncNs          uint64                 `protobuf:"varint,15,opt,name=sync_ns,json=syncNs,proto3" json:"sync_ns,omitempty"` // of a small append to the Raft log
+	Crashes         uint32                 `protobuf:"varint,16,opt,name=crashes,proto3" json:"crashes,omitempty"`             // in the last hour
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -10650,6 +10652,20 @@ func (x *HostReport) GetLoaded() bool {
 		return x.Loaded
 	}
 	return false
+}
+
+func (x *HostReport) GetSyncNs() uint64 {
+	if x != nil {
+		return x.SyncNs
+	}
+	return 0
+}
+
+func (x *HostReport) GetCrashes() uint32 {
+	if x != nil {
+		return x.Crashes
+	}
+	return 0
 }
 
 type RoundTrip struct {
@@ -13429,14 +13445,16 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\bvanished\x18\x0e \x03(\v2\x13.claudefs.wire.PartR\bvanished\x12\x1b\n" +
 	"\thost_name\x18\x0f \x01(\fR\bhostName\x12\x19\n" +
 	"\bclock_ns\x18\x10 \x01(\x10R\aclockNs\x12-\n" +
-	"\x04host\x18\x1e \x01(\v2\x19.claudefs.wire.HostReportR\x04host\"\xa3\x01\n" +
+	"\x04host\x18\x1e \x01(\v2\x19.claudefs.wire.HostReportR\x04host\"\xd6\x01\n" +
 	"\n" +
 	"HostReport\x12)\n" +
 	"\x10volatile_storage\x18\x01 \x01(\fR\x0fvolatileStorage\x12\x17\n" +
 	"\aread_ns\x18\x02 \x01(\x04R\x06readNs\x129\n" +
 	"\vround_trips\x18\x03 \x03(\v2\x18.claudefs.wire.RoundTripR\n" +
 	"roundTrips\x12\x16\n" +
-	"\x06loaded\x18\x04 \x01(\bR\x06loaded\"/\n" +
+	"\x06loaded\x18\x04 \x01(\bR\x06loaded\x12\x17\n" +
+	"\async_ns\x18\x0f \x01(\x04R\x06syncNs\x12\x18\n" +
+	"\acrashes\x18\x10 \x01(\rR\acrashes\"/\n" +
 	"\tRoundTrip\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x0e\n" +
 	"\x02ns\x18\x02 \x01(\x04R\x02ns\"b\n" +

@@ -27,6 +27,8 @@ const (
 	// of work in a window. That many can fill half of a link of 1 Gbit/s.
 	loadedLag   = 2 * time.Millisecond
 	loadedUnits = 2000
+	// A sync of the Raft log counts as one more for each syncUnitBytes that it covers.
+	syncUnitBytes = 256 << 10
 )
 
 // Config connects a Monitor to its server.
@@ -46,6 +48,7 @@ type Monitor struct {
 
 	mu        sync.Mutex
 	reads     figure
+	syncs     figure // of the Raft log
 	drives    map[cfs.DeviceID]*drive
 	peers     []*peer
 	loadedFor int // the number of windows until the last loaded one is in no figure
@@ -83,6 +86,13 @@ func (m *Monitor) End(began time.Time, read bool) {
 		defer m.mu.Unlock()
 		m.reads.observe(time.Since(began))
 	}
+}
+
+// ObserveSync notes a sync of the Raft log. Load makes syncs larger, so their size is factored out.
+func (m *Monitor) ObserveSync(took time.Duration, bytes int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.syncs.observe(took / time.Duration(1+max(bytes, 0)/syncUnitBytes))
 }
 
 // Run measures until ctx ends.
@@ -154,6 +164,7 @@ func (m *Monitor) closeWindow(lag time.Duration) {
 	}
 	m.drives = drives
 	m.reads.closeWindow(lag)
+	m.syncs.closeWindow(lag)
 	for _, p := range m.peers {
 		p.closeWindow(lag)
 	}
@@ -168,6 +179,7 @@ func (m *Monitor) Report(reply *wirepb.InspectReply) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	reply.Host = &wirepb.HostReport{VolatileStorage: []byte(m.volatile), ReadNs: m.reads.nanoseconds(), Loaded: m.loadedFor > 0}
+	reply.Host.SyncNs = m.syncs.nanoseconds()
 	for _, p := range m.peers {
 		reply.Host.RoundTrips = append(reply.Host.RoundTrips, &wirepb.RoundTrip{Node: uint32(p.id), Ns: p.nanoseconds()})
 	}
