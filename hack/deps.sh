@@ -29,6 +29,7 @@ needs=(
 )
 [[ ${1:-} == test ]] || needs+=(
   curl:curl                        # the manual's commands, in test/install
+  systemctl:systemd                # the packaged units, in test/install
   git:git                          # programs that tests let work in a mount
   sqlite3:sqlite3
   rsync:rsync

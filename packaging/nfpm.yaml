@@ -28,7 +28,15 @@ contents:
   - {src: share/claudefs/monitoring/*, dst: /usr/share/claudefs/monitoring/}
   - {src: share/claudefs/keepalived.conf, dst: /usr/share/claudefs/keepalived.conf}
   - {src: share/doc/claudefs, dst: /usr/share/doc/claudefs, type: tree}
-  - {src: share/doc/claudefs/examples/*, dst: /etc/claudefs/, type: config|noreplace}
+  # These never change, or dpkg would stop an upgrade to ask about each file that was edited.
+  - {src: share/doc/claudefs/examples/backup.toml, dst: /etc/claudefs/backup.toml, type: config|noreplace}
+  - {src: share/doc/claudefs/examples/conduit.toml, dst: /etc/claudefs/conduit.toml, type: config|noreplace}
+  - {src: share/doc/claudefs/examples/mgmt.toml, dst: /etc/claudefs/mgmt.toml, type: config|noreplace}
+  - {src: share/doc/claudefs/examples/mount.toml, dst: /etc/claudefs/mount.toml, type: config|noreplace}
+  - {src: share/doc/claudefs/examples/s3.toml, dst: /etc/claudefs/s3.toml, type: config|noreplace}
+  - {src: share/doc/claudefs/examples/server.toml, dst: /etc/claudefs/server.toml, type: config|noreplace}
+  # This one differs between releases. dpkg keeps an existing file, whereas rpm would rename it.
+  - {src: share/doc/claudefs/examples/nfs.toml, dst: /etc/claudefs/nfs.toml, type: config|noreplace, packager: rpm}
   - {src: share/claudefs/needrestart.conf, dst: /etc/needrestart/conf.d/claudefs.conf, type: config|noreplace}
 scripts:
   postinstall: ../reload-units.sh

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -120,14 +121,23 @@ func (f *mgmtFlags) run(cmd *cobra.Command) error {
 		f.config.Rescan = -1
 	}
 	f.config.Logger = log
-	f.config.Connect = func(ctx context.Context) (*admin.Client, error) { return f.connect(ctx, servers, log) }
+	// The service is ready after the first attempt, unless that shows that it cannot work. An
+	// outage is no such reason, and no part of the watchdog's check: a restart would not help.
+	var ready sync.Once
+	stopWatchdog := func() {}
+	defer func() { stopWatchdog() }()
+	f.config.Connect = func(ctx context.Context) (*admin.Client, error) {
+		client, err := f.connect(ctx, servers, log)
+		if kind := cfs.KindOf(err); kind != cfs.Usage && kind != cfs.Denied {
+			ready.Do(func() { stopWatchdog = cli.NotifyReady(cmd.Context(), log, func(context.Context) error { return nil }) })
+		}
+		return client, err
+	}
 	s, err := mgmt.New(f.config)
 	if err != nil {
 		return err
 	}
 	f.announce(cmd.OutOrStdout(), s.URL())
-	// The check does not involve the cluster: a restart during an outage would not help.
-	defer cli.NotifyReady(cmd.Context(), log, func(context.Context) error { return nil })()
 	return s.Run(cmd.Context())
 }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,6 +18,7 @@ const defaultUmountTimeout = time.Minute
 // newUmountCmd makes `cfs umount`.
 func newUmountCmd() *cobra.Command {
 	var timeout time.Duration
+	var ifCrashed bool
 	cmd := &cobra.Command{
 		Use:   "umount MOUNTPOINT",
 		Short: "unmount, and wait until dirty data is committed",
@@ -25,12 +27,16 @@ func newUmountCmd() *cobra.Command {
 			if timeout <= 0 {
 				return cli.Usage("--timeout", "want a positive duration")
 			}
+			if ifCrashed {
+				return mountd.RemoveIfCrashed(args[0], slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)))
+			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 			defer cancel()
 			return umount(ctx, args[0])
 		},
 	}
 	cmd.Flags().DurationVar(&timeout, "timeout", defaultUmountTimeout, "maximum time for the unmount and the final flush; after it the command fails, but the daemon keeps flushing")
+	cmd.Flags().BoolVar(&ifCrashed, "if-crashed", false, "only remove a mount that waits for a new daemon after a crash; its open files then fail")
 	return cmd
 }
 

@@ -11,6 +11,8 @@ type Settings struct {
 	// Fixed maps names such as "--path" and "option noatime" to their values.
 	Fixed map[string]string `json:"fixed"`
 	Root  uint64            `json:"root"`
+	// KeepMounted is set if the daemon leaves the mount in place when it is stopped.
+	KeepMounted bool `json:"keep_mounted,omitempty"`
 }
 
 // SettingsPath returns the file in which the daemon of a recoverable mount saves its Settings.

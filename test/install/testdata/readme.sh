@@ -57,13 +57,15 @@ mount -t tmpfs tmpfs "$repo"
 bash -c 'source /usr/share/bash-completion/completions/cfs && complete -p cfs'
 cfs __complete server j | grep '^join'
 if command -v systemd-analyze; then
-  [[ -z $(systemd-analyze verify --man=no claudefs-server.service claudefs-nfs.service claudefs-s3.service claudefs-conduit.service claudefs-mgmt.service claudefs-backup.service claudefs-backup.timer claudefs-purge@scratch.service claudefs-purge@scratch.timer claudefs-dev-watch.service claudefs-mount@mnt-cfs.service 2>&1 | sed -n /claudefs/p) ]]
+  [[ -z $(systemd-analyze verify --man=no claudefs-server.service claudefs-nfs.service claudefs-s3.service claudefs-conduit.service claudefs-mgmt.service claudefs-backup.service claudefs-backup.timer claudefs-purge@scratch.service claudefs-purge@scratch.timer claudefs-dev-watch.service claudefs-mount@mnt-cfs.service claudefs-unmount@mnt-cfs.service 2>&1 | sed -n /claudefs/p) ]]
 fi
 # Every key in the packaged configuration files is valid.
 mkdir /var/tmp/etc
+cp /var/tmp/deb/usr/share/doc/claudefs/examples/nfs.toml /etc/claudefs
 for name in server mount nfs s3 conduit mgmt backup dev; do
   sed -E 's/^#([a-z])/\1/; s/"@[^"]*"/"x"/' "/etc/claudefs/$name.toml" >"/var/tmp/etc/$name.toml"
 done
+rm /etc/claudefs/nfs.toml
 { CFS_CONFIG_DIR=/var/tmp/etc cfs server --log-level x 2>&1 || true; } | grep -e --log-level
 { CFS_CONFIG_DIR=/var/tmp/etc cfs mount /mnt --transport x 2>&1 || true; } | grep -e --transport
 { CFS_CONFIG_DIR=/var/tmp/etc cfs nfs --log-level x 2>&1 || true; } | grep -e --log-level

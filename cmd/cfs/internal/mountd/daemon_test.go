@@ -3,6 +3,7 @@ package mountd
 import (
 	"context"
 	"errors"
+	"os"
 	"os/exec"
 	"reflect"
 	"strings"
@@ -101,5 +102,36 @@ func TestTakeoverRefusesChangedSettings(t *testing.T) {
 	}
 	if got := shell(t, cfg.Mountpoint, "mkdir dir && stat -c %i ."); got != "1\n" {
 		t.Errorf("the mount point has inode %q, want the root of the mount", got)
+	}
+}
+
+func TestExitingDaemonSparesTheNextMountOfItsNumber(t *testing.T) {
+	testkit.NeedRoot(t)
+	d := New(newConfig(t))
+	defer d.closeResources()
+	if err := d.connect(t.Context(), nil); err != nil {
+		t.Fatal(err)
+	}
+	defer d.client.Close(t.Context())
+	var exiting *mountLock
+	cfg := d.fuseConfig()
+	takeLock := cfg.OnMount
+	cfg.OnMount = func(dev string) {
+		exiting, _ = holdMountLock(strings.Replace(dev, ":", "-", 1))
+		takeLock(dev)
+	}
+	server, err := fuse.Mount(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	defer server.Unmount()
+	if exiting == nil || d.lock == nil {
+		t.Fatal("the mount exists without its lock")
+	}
+	defer d.lock.release(nil)
+	exiting.release(nil)
+	if _, err := os.Stat(keepDir(d.lock.path)); err != nil {
+		t.Errorf("the recovery directory: %v", err)
 	}
 }

@@ -109,6 +109,7 @@ func holdMountLock(dev string) (*mountLock, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
+	defer lockParent(path)()
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
@@ -121,6 +122,21 @@ func holdMountLock(dev string) (*mountLock, error) {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
 	return &mountLock{f: f, path: path}, nil
+}
+
+// lockParent locks the directory of a lock file, so that no new mount replaces the file between
+// release's check and its removals. It does without the lock if a stopped process holds it.
+func lockParent(path string) (unlock func()) {
+	dir, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return func() {}
+	}
+	for start := time.Now(); time.Since(start) < exitTimeout; time.Sleep(lockPoll) {
+		if syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) != syscall.EWOULDBLOCK {
+			break
+		}
+	}
+	return func() { _ = dir.Close() }
 }
 
 // write replaces the file's content. If that fails, the waiting unmount gets a less precise result.
@@ -140,6 +156,7 @@ func (l *mountLock) release(flushErr error) {
 	if flushErr != nil {
 		l.write(flushErr.Error())
 	}
+	defer lockParent(l.path)()
 	own, err1 := l.f.Stat()
 	now, err2 := os.Stat(l.path)
 	if err1 == nil && err2 == nil && os.SameFile(own, now) {

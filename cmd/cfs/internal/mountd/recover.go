@@ -35,7 +35,7 @@ func (d *Daemon) saveSettings() {
 		_ = os.RemoveAll(keepDir(d.lock.path)) // An earlier mount may have had this device number.
 		return
 	}
-	raw, err := json.Marshal(mountkeep.Settings{Fixed: d.cfg.fixedSettings(d.client), Root: uint64(d.cfg.Options.Root)})
+	raw, err := json.Marshal(mountkeep.Settings{Fixed: d.cfg.fixedSettings(d.client), Root: uint64(d.cfg.Options.Root), KeepMounted: d.cfg.KeepMounted})
 	if err = cmp.Or(err, durable.Replace(mountkeep.SettingsPath(d.lock.dev()), raw)); err != nil {
 		d.log.Warn("the mount will not survive a crash of its daemon", "err", err)
 	}

@@ -3,6 +3,7 @@ package mountd
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse"
+	"github.com/claudefs/claudefs/internal/mountkeep"
 )
 
 // Unmount unmounts path. The returned function waits for the daemon's final flush and returns its
@@ -51,4 +53,25 @@ func resolveMountpoint(path string) (string, error) {
 		return "", cfs.E(op, cfs.KindOf(err), err)
 	}
 	return resolved, nil
+}
+
+// RemoveIfCrashed removes the mount at path if it waits for a new daemon. It leaves any other
+// mount in place, and one with --keep-mounted, which is meant to wait.
+func RemoveIfCrashed(path string, log *slog.Logger) error {
+	m, err := findMount(path)
+	if cfs.KindOf(err) == cfs.NotFound {
+		return nil
+	}
+	if err != nil || mountkeep.Served(m.dev) {
+		return err
+	}
+	if saved, err := mountkeep.ReadSettings(m.dev); err == nil && saved.KeepMounted {
+		return nil
+	}
+	o, err := claimOrphan(path, log)
+	if o == nil {
+		return err
+	}
+	defer o.keeper.Close()
+	return o.discard(log, errors.New("no daemon will follow"))
 }
