@@ -3,63 +3,27 @@ package merge
 import (
 	"cmp"
 	"fmt"
-	"hash/crc32"
 	"slices"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/conflictname"
 	"github.com/claudefs/claudefs/internal/repl"
 )
 
 // A conflict name is ".NAME.cfs-conflict-SITE-INO", with a "+" for each time that it was taken.
 const (
-	conflictTag = ".cfs-conflict-"
-	// maxBase and maxSite bound NAME and SITE, so that the whole fits cfs.MaxName with room for "+".
-	maxBase = 160
+	// maxSite bounds SITE, so that the whole fits cfs.MaxName with room for "+".
 	maxSite = 40
 	// maxCopyLooks bounds the entries that are examined for the copies of one name.
 	maxCopyLooks = 4096
 )
 
-// copyPrefix returns the part of a conflict name that all copies of one name share.
-func copyPrefix(name string) (prefix string, ok bool) {
-	at := strings.LastIndex(name, conflictTag)
-	if at < 2 || name[0] != '.' {
-		return "", false
-	}
-	return name[:at+len(conflictTag)], true
-}
-
-// shorten cuts s to at most n bytes, and not within a character if it is UTF-8.
-func shorten(s string, n int) string {
-	if len(s) <= n {
-		return s
-	}
-	for cut := n; cut > n-utf8.UTFMax; cut-- {
-		if utf8.RuneStart(s[cut]) {
-			return s[:cut]
-		}
-	}
-	return s[:n]
-}
-
-// conflictPrefix returns the start of all conflict names for a name.
-func conflictPrefix(base string) string {
-	if prefix, ok := copyPrefix(base); ok {
-		base = prefix[1 : len(prefix)-len(conflictTag)]
-	}
-	if len(base) > maxBase {
-		base = fmt.Sprintf("%s~%08x", shorten(base, maxBase-9), crc32.ChecksumIEEE([]byte(base)))
-	}
-	return "." + base + conflictTag
-}
-
 // conflictName returns a free name beside a place, for an inode whose change at a site has lost.
 func (p *Planner) conflictName(at repl.Place, site uint8, i cfs.Ino) string {
-	label := strings.NewReplacer("/", "_", "\x00", "_", conflictTag, "_").Replace(cmp.Or(p.Names[site&1], strconv.Itoa(int(site))))
-	return p.freeName(at.Dir, fmt.Sprintf("%s%s-%d", conflictPrefix(at.Name), shorten(label, maxSite), uint64(i)))
+	label := strings.NewReplacer("/", "_", "\x00", "_", conflictname.Tag, "_").Replace(cmp.Or(p.Names[site&1], strconv.Itoa(int(site))))
+	return p.freeName(at.Dir, fmt.Sprintf("%s%s-%d", conflictname.Prefix(at.Name), conflictname.Shorten(label, maxSite), uint64(i)))
 }
 
 // freeName returns name, with a suffix if a user has taken it.
@@ -112,7 +76,7 @@ func (a *attempt) keepContent(n *node) {
 // boundCopies deletes the oldest conflict copies of a name that has just got one more than allowed.
 // It spares directories, and files that a user has given this name or another one.
 func (a *attempt) boundCopies(c repl.Conflict) {
-	prefix, ok := copyPrefix(c.Kept)
+	prefix, ok := conflictname.CutPrefix(c.Kept)
 	if !ok {
 		return
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/conflictname"
 	"github.com/claudefs/claudefs/internal/repl"
 )
 
@@ -57,7 +58,7 @@ func (a *attempt) mayMove(dir cfs.Ino) bool {
 // settings. Its permissions then protect no entry at either site.
 func (a *attempt) vacant(l *link) bool {
 	theirs := a.peerLink(l)
-	_, displaced := copyPrefix(theirs.Name)
+	_, displaced := conflictname.CutPrefix(theirs.Name)
 	removed := !theirs.Live() && theirs.Version != cfs.Version{} || displaced && l.claimed()
 	return removed && a.hasSettings(l.node) && len(a.children(l.node.ino(), 1)) == 0
 }
@@ -193,8 +194,8 @@ func (p *Planner) lostName(l *link) bool {
 	if v.Repairs == 0 || v.Repairs >= maxRepairs || !l.node.is(cfs.ModeDir) || !was.Live() {
 		return false
 	}
-	_, already := copyPrefix(was.Name)
-	return !already && was.Name != cfs.SnapshotsDirName && strings.HasPrefix(l.Name, conflictPrefix(was.Name))
+	_, already := conflictname.CutPrefix(was.Name)
+	return !already && was.Name != cfs.SnapshotsDirName && strings.HasPrefix(l.Name, conflictname.Prefix(was.Name))
 }
 
 // reclaimName returns a directory to the name that it has lost, if this site may resolve the

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/conflictname"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
@@ -194,7 +195,7 @@ func (p *Planner) assign(l *link, to repl.Link) {
 	}
 	p.entries[l.Dir][l.Name] = append(p.entries[l.Dir][l.Name], l)
 	l.node.live++
-	if prefix, ok := copyPrefix(l.Name); ok {
+	if prefix, ok := conflictname.CutPrefix(l.Name); ok {
 		key := repl.Place{Dir: l.Dir, Name: prefix}
 		if !slices.Contains(p.copies[key], l) {
 			p.copies[key] = append(p.copies[key], l)

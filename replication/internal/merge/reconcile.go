@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/conflictname"
 	"github.com/claudefs/claudefs/internal/repl"
 )
 
@@ -15,9 +16,6 @@ var ErrNoNumber = errors.New("no inode number is reserved for a conflict copy")
 
 // Discarded is the version of content that a full site has dropped to make room for the peer's.
 var Discarded = cfs.Version{Repairs: 1}
-
-// unknownName is the base of the conflict name for a parked link whose own name is lost.
-const unknownName = "moved"
 
 // View is a part of the peer's state at one moment.
 type View struct {
@@ -206,7 +204,7 @@ func (a *attempt) unpark(n *node) {
 		}
 		switch theirs := a.peerLink(l); {
 		case theirs.Version != l.Version || !theirs.Live():
-			aside := repl.Place{Dir: l.Dir, Name: a.conflictName(repl.Place{Dir: l.Dir, Name: unknownName}, l.Version.Site, n.ino())}
+			aside := repl.Place{Dir: l.Dir, Name: a.conflictName(repl.Place{Dir: l.Dir, Name: conflictname.LostName}, l.Version.Site, n.ino())}
 			a.move(l, aside, conflictOf(repl.ConflictName, l, l.Place))
 		case theirs.Place != l.Place:
 			a.move(l, theirs.Place, nil)

@@ -8,14 +8,13 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/conflictname"
 	"github.com/claudefs/claudefs/internal/repl"
 )
 
 const (
 	// maxStepXattrs is the size of extended attributes at which a step takes no more, in bytes.
 	maxStepXattrs = 256 << 10
-	// parkedTag starts the temporary name of a link.
-	parkedTag = ".cfs-moving-"
 )
 
 // Step is one operation of a plan.
@@ -130,12 +129,12 @@ func (s *sequencer) vacate(l *link) {
 }
 
 func parkedPrefix(l *link) string {
-	return fmt.Sprintf("%s%d-%d-", parkedTag, uint64(l.node.ino()), l.ID)
+	return fmt.Sprintf("%s%d-%d-", conflictname.ParkedTag, uint64(l.node.ino()), l.ID)
 }
 
 // IsParked reports whether a name is one that a plan gives a link until a later step. If that step
 // is never committed, the inode must be reconciled again.
-func IsParked(name string) bool { return strings.HasPrefix(name, parkedTag) }
+func IsParked(name string) bool { return strings.HasPrefix(name, conflictname.ParkedTag) }
 
 func (s *sequencer) removable(l *link) bool {
 	n := l.node
