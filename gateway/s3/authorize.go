@@ -33,7 +33,7 @@ func (b *backend) GetBucketPolicy(ctx context.Context, name string) ([]byte, err
 	if err != nil || manages {
 		return document, err
 	}
-	document, broadened, err := policy.Effective(document, name)
+	document, broadened, err := policy.Effective(document, name, checkedKeys(rc)...)
 	if broadened {
 		requestOf(rc).policyBroadened = true
 	}
@@ -62,6 +62,7 @@ func (b *backend) NormalizeObjectKey(_, key string) string { return policy.Norma
 // authorize checks an action against a bucket's policy, where versitygw does not.
 func (b *backend) authorize(rc *fasthttp.RequestCtx, action auth.Action, permission auth.Permission, bucket, key string) error {
 	r := requestOf(rc)
+	defer r.checkKey(key)()
 	if utils.ContextKeyPublicBucket.IsSet(r.fiber) {
 		return auth.VerifyPublicAccess(r.fiber, b, action, permission, bucket, key)
 	}
@@ -89,6 +90,7 @@ func (b *backend) checkObjectACL(rc *fasthttp.RequestCtx, bucket, key string) er
 	case "", types.ObjectCannedACLPrivate, types.ObjectCannedACLBucketOwnerFullControl:
 		return nil
 	case types.ObjectCannedACLPublicRead:
+		defer requestOf(rc).checkKey(key)()
 		err := auth.VerifyPublicAccess(requestOf(rc).fiber, b, auth.GetObjectAction, auth.PermissionRead, bucket, key)
 		if errors.Is(err, s3err.GetAPIError(s3err.ErrAccessDenied)) {
 			return notImplemented("A public object in a bucket that is not public")

@@ -6,6 +6,7 @@ import (
 
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/versity/versitygw/auth"
 	vgwbackend "github.com/versity/versitygw/backend"
 	"github.com/versity/versitygw/s3api/utils"
 	"github.com/versity/versitygw/s3err"
@@ -155,15 +156,15 @@ func encodingOf(ctx context.Context) types.EncodingType {
 
 func (b *backend) ListObjects(ctx context.Context, in *awss3.ListObjectsInput) (s3response.ListObjectsResult, error) {
 	in.EncodingType = encodingOf(ctx)
-	return call(ctx, in, b.lister.ListObjects)
+	return list(ctx, b, auth.ListBucketAction, *in.Bucket, in, b.lister.ListObjects)
 }
 
 func (b *backend) ListObjectsV2(ctx context.Context, in *awss3.ListObjectsV2Input) (s3response.ListObjectsV2Result, error) {
 	in.EncodingType = encodingOf(ctx)
-	return call(ctx, in, b.lister.ListObjectsV2)
+	return list(ctx, b, auth.ListBucketAction, *in.Bucket, in, b.lister.ListObjectsV2)
 }
 
 func (b *backend) ListObjectVersions(ctx context.Context, in *awss3.ListObjectVersionsInput) (s3response.ListVersionsResult, error) {
 	in.EncodingType = encodingOf(ctx)
-	return call(ctx, in, b.lister.ListObjectVersions)
+	return list(ctx, b, auth.ListBucketVersionsAction, *in.Bucket, in, b.lister.ListObjectVersions)
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/xml"
 
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/versity/versitygw/auth"
 	"github.com/versity/versitygw/s3response"
 
 	"github.com/claudefs/claudefs/gateway/s3/internal/listing"
@@ -71,7 +72,7 @@ func (b *backend) ListParts(ctx context.Context, in *awss3.ListPartsInput) (s3re
 }
 
 func (b *backend) ListMultipartUploads(ctx context.Context, in *awss3.ListMultipartUploadsInput) (s3response.ListMultipartUploadsResult, error) {
-	out, err := call(ctx, in, b.objects.ListMultipartUploads)
+	out, err := list(ctx, b, auth.ListBucketMultipartUploadsAction, *in.Bucket, in, b.objects.ListMultipartUploads)
 	if err == nil {
 		err = listing.EncodeUploads(&out, encodingOf(ctx))
 	}

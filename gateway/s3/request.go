@@ -38,6 +38,8 @@ type request struct {
 	memory, document reservation
 	// policyBroadened is set if policy.Effective has broadened a Deny that the request has met.
 	policyBroadened bool
+	// checkedKey is the key that is being authorized, if the gateway and not versitygw has chosen it.
+	checkedKey string
 	// The outcome, which observer.Send sets.
 	action string
 	err    error

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
+	"github.com/claudefs/claudefs/internal/conflictname"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -40,11 +41,21 @@ type walker struct {
 	after             string // the marker; it moves past each common prefix
 	skipped           int    // entries that the marker has hidden since it last moved; -1 before
 	yield             func(candidate) bool
+	hidesCopies       bool // see HideConflictCopies
+}
+
+type hideCopiesKey struct{}
+
+// HideConflictCopies returns a context for a listing that leaves out the conflict copies in the
+// directory where its prefix ends.
+func HideConflictCopies(ctx context.Context) context.Context {
+	return context.WithValue(ctx, hideCopiesKey{}, true)
 }
 
 // walk calls yield for the candidates of q in key order, until it returns false.
 func walk(ctx context.Context, b *keyspace.Bucket, q query, yield func(candidate) bool) error {
 	w := &walker{bucket: b, prefix: q.prefix, delimiter: q.delimiter, after: q.after, yield: yield}
+	w.hidesCopies = ctx.Value(hideCopiesKey{}) != nil
 	if common, ok := w.commonPrefix(q.after); ok {
 		w.after = common + afterAll
 	}
@@ -188,6 +199,9 @@ func (w *walker) visit(ctx context.Context, parent cfs.Ino, key string, e cfs.Di
 	if len(key) > keyspace.MaxKeyBytes || !utf8.ValidString(e.Name) || e.Name == keyspace.UploadsDirName {
 		return nil
 	}
+	if w.hides(key, e.Name) {
+		return nil
+	}
 	if key > w.after {
 		c := candidate{key: key, parent: parent, entry: e}
 		if common, ok := w.commonPrefix(key); ok {
@@ -209,6 +223,16 @@ func (w *walker) visit(ctx context.Context, parent cfs.Ino, key string, e cfs.Di
 		return err
 	}
 	return nil
+}
+
+// hides reports whether an entry is a conflict copy that the listing must leave out.
+func (w *walker) hides(key, name string) bool {
+	if !w.hidesCopies {
+		return false
+	}
+	_, kind := conflictname.Original(name)
+	nameStart := len(strings.TrimSuffix(key, "/")) - len(name)
+	return kind != conflictname.Ordinary && nameStart <= len(w.prefix)
 }
 
 // isHidden reports whether err means that an entry is gone or that the caller may not see it.

@@ -26,12 +26,15 @@ var versionActions = map[auth.Action]auth.Action{
 //
 // A policy stays with its directory through a rename, clone or restore. A Deny therefore applies to
 // the bucket whatever name its resources have for it.
-func Effective(document []byte, bucket string) (_ []byte, broadened bool, _ error) {
+//
+// The result is valid only for the given keys. If one has a conflict name, a Deny applies if it
+// matches any of its originals, and an Allow only if it matches all.
+func Effective(document []byte, bucket string, keys ...string) (_ []byte, broadened bool, _ error) {
 	statements, err := parseDocument(document)
 	if err != nil {
 		return nil, false, err
 	}
-	effective := []map[string]any{}
+	effective, copies := []map[string]any{}, conflictCopies(keys)
 	for _, raw := range statements {
 		s, err := parseStatement(raw)
 		allows := slices.Equal(values(s["effect"]), []string{"Allow"})
@@ -54,6 +57,11 @@ func Effective(document []byte, bucket string) (_ []byte, broadened bool, _ erro
 				resource = arn + "/" + NormalizeKey(key)
 			}
 			resources[i] = resource
+		}
+		if allows && !copies.allowedBy(bucket, resources) {
+			continue
+		} else if !allows {
+			resources = append(resources, copies.deniedBy(bucket, resources)...)
 		}
 		effective = append(effective, map[string]any{
 			"Effect": s["effect"], "Principal": s["principal"], "Action": actions, "Resource": resources, "Condition": s["condition"],

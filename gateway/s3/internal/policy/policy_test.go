@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/versity/versitygw/auth"
@@ -19,6 +20,24 @@ func FuzzEffective(f *testing.F) {
 		}
 		if got, invalid := auth.ParsePolicyDocument(effective); err != nil || broadened || invalid != nil || len(got.Statement) != len(want.Statement) {
 			t.Errorf("Effective = %s, %v; parsing it returns %v", effective, err, invalid)
+		}
+	})
+}
+
+// FuzzOriginals checks that the originals of a key are bounded, and keep its number of components.
+func FuzzOriginals(f *testing.F) {
+	for _, key := range []string{"a/b", ".a.cfs-conflict-s-1/.b.cfs-conflict-s-2/", ".cfs-moving-1/x", ".a.cfs-c"} {
+		f.Add(key)
+	}
+	f.Fuzz(func(t *testing.T, key string) {
+		originals, _ := Originals(key)
+		if len(originals) >= maxOriginals {
+			t.Errorf("%q has %d originals", key, len(originals))
+		}
+		for _, other := range append(originals, CopyPrefixes(key)...) {
+			if other == key || strings.Count(other, "/") != strings.Count(key, "/") {
+				t.Errorf("%q has the original %q", key, other)
+			}
 		}
 	})
 }
