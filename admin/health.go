@@ -137,6 +137,7 @@ func (v *survey) runChecks() Health {
 	})
 	h.limit("maintenance", func() { h.checkMaintenance(v.Map) })
 	h.limit("vanished services", func() { h.checkVanished(v.vanished()) })
+	h.limit("gateways", func() { h.checkGateways(v) })
 	h.checkQuotas(v)
 	h.checkGrants(v)
 	h.checkTokens(v)

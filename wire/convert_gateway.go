@@ -14,6 +14,7 @@ const maxProtocol = 16
 func GatewayToPB(g cfs.Gateway) *wirepb.Gateway {
 	return &wirepb.Gateway{
 		Session: uint64(g.Session), Name: []byte(g.Name), Protocol: g.Protocol, Addr: g.Addr, MetricsAddr: g.MetricsAddr,
+		AtConnectionLimit: g.AtConnectionLimit,
 	}
 }
 
@@ -23,6 +24,7 @@ func GatewayFromPB(m *wirepb.Gateway) (cfs.Gateway, error) {
 	g := cfs.Gateway{
 		Session: cfs.SessionID(m.GetSession()), Name: r.label("name", m.GetName()),
 		Protocol: m.GetProtocol(), Addr: m.GetAddr(), MetricsAddr: m.GetMetricsAddr(),
+		AtConnectionLimit: m.GetAtConnectionLimit(),
 	}
 	isAddr := func(addr string) bool {
 		_, _, err := net.SplitHostPort(addr)

@@ -7,6 +7,7 @@ import (
 	"net"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -17,6 +18,7 @@ import (
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
 	"github.com/claudefs/claudefs/gateway/s3"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/hostport"
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/pki"
@@ -134,7 +136,11 @@ func (f *flags) start(ctx context.Context, h clientcmd.Host) (_ *client.Client, 
 	}
 	cfg.Client.Stats().Register(reg)
 	server, err := s3.Start(ctx, cfg)
+	running, end := context.WithCancel(context.WithoutCancel(ctx))
+	var announcer sync.WaitGroup
 	stop := func(ctx context.Context) (err error) {
+		end()
+		announcer.Wait()
 		if server != nil {
 			err = server.Close(ctx)
 		}
@@ -145,8 +151,9 @@ func (f *flags) start(ctx context.Context, h clientcmd.Host) (_ *client.Client, 
 	} else if errors.Is(err, cfs.NotFound) {
 		err = fmt.Errorf("%w; --export is a directory of the cluster, so create it through a mount", err)
 	}
+	var self cfs.Gateway
 	if err == nil {
-		err = f.announce(ctx, h, cfg, server.Addr().(*net.TCPAddr))
+		self, err = f.announce(ctx, h, cfg, server.Addr().(*net.TCPAddr))
 	}
 	if err != nil {
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
@@ -154,10 +161,24 @@ func (f *flags) start(ctx context.Context, h clientcmd.Host) (_ *client.Client, 
 		_ = stop(closing) // The session expires by itself.
 		return nil, nil, err
 	}
+	announcer.Go(func() { announceLimit(running, cfg.Client, self, server) })
 	return cfg.Client, stop, nil
 }
 
-func (f *flags) announce(ctx context.Context, h clientcmd.Host, cfg s3.Config, listen *net.TCPAddr) error {
+// announceLimit repeats the announcement self whenever the server's warning about its connections
+// begins or ends, until ctx ends.
+func announceLimit(ctx context.Context, c *client.Client, self cfs.Gateway, server *s3.Server) {
+	ctxtime.Every(ctx, time.Second, func(time.Time) {
+		next := self
+		next.AtConnectionLimit = server.AtConnectionLimit()
+		// The server has logged the limit, and the next round repeats an announcement that fails.
+		if next != self && c.Announce(ctx, next) == nil {
+			self = next
+		}
+	})
+}
+
+func (f *flags) announce(ctx context.Context, h clientcmd.Host, cfg s3.Config, listen *net.TCPAddr) (cfs.Gateway, error) {
 	host := f.advertise
 	if host == "" {
 		host, _, _ = net.SplitHostPort(cfg.Listen)
@@ -165,9 +186,10 @@ func (f *flags) announce(ctx context.Context, h clientcmd.Host, cfg s3.Config, l
 	if clientcmd.IsWildcard(host) {
 		host = clientcmd.LocalAddress(ctx, cfg.Client.Servers())
 	}
-	addr, err := h.Announce(ctx, cfg.Client, protocol, host, listen.Port)
+	self := h.Describe(protocol, host, listen.Port)
+	err := cfg.Client.Announce(ctx, self)
 	if err == nil {
-		cfg.Logger.Info("serving S3", "listen", listen.String(), "advertise", addr, "https", cfg.TLS != nil, "export", cfg.Root)
+		cfg.Logger.Info("serving S3", "listen", listen.String(), "advertise", self.Addr, "https", cfg.TLS != nil, "export", cfg.Root)
 	}
-	return err
+	return self, err
 }

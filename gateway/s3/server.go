@@ -150,7 +150,7 @@ func (s *Server) serve(ctx context.Context) error {
 	}
 	s.addr = listener.Addr()
 	s.http = transport.Serve(listener, transport.Config{
-		TLS: s.cfg.TLS, Handler: handler, Domain: s.cfg.Domain, StallTimeout: stallTimeout,
+		TLS: s.cfg.TLS, Handler: handler, Domain: s.cfg.Domain, StallTimeout: stallTimeout, IsProbe: s.isProbe,
 		Context: s.ctx, Contact: s.contact, Logger: s.cfg.Logger,
 	})
 	return nil

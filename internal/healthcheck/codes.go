@@ -70,6 +70,7 @@ const (
 	UnsafeSharedMapping     Code = "unsafe-shared-mapping"
 	ClientVanished          Code = "client-vanished"
 	ServiceVanished         Code = "service-vanished"
+	GatewayConnections      Code = "gateway-connections"
 	IndexStopped            Code = "index-stopped"
 	SnapshotScheduleFailing Code = "snapshot-schedule-failing"
 	SnapshotScheduleMissing Code = "snapshot-schedule-missing"

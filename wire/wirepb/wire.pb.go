@@ -7293,14 +7293,15 @@ func (x *MountRecovery) GetLostLocks() uint32 {
 
 // Gateway describes a protocol gateway. The leader fills in session and name.
 type Gateway struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
-	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Protocol      string                 `protobuf:"bytes,3,opt,name=protocol,proto3" json:"protocol,omitempty"`
-	Addr          string                 `protobuf:"bytes,4,opt,name=addr,proto3" json:"addr,omitempty"`
-	MetricsAddr   string                 `protobuf:"bytes,5,opt,name=metrics_addr,json=metricsAddr,proto3" json:"metrics_addr,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Session           uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	Name              []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Protocol          string                 `protobuf:"bytes,3,opt,name=protocol,proto3" json:"protocol,omitempty"`
+	Addr              string                 `protobuf:"bytes,4,opt,name=addr,proto3" json:"addr,omitempty"`
+	MetricsAddr       string                 `protobuf:"bytes,5,opt,name=metrics_addr,json=metricsAddr,proto3" json:"metrics_addr,omitempty"`
+	AtConnectionLimit bool                   `protobuf:"varint,6,opt,name=at_connection_limit,json=atConnectionLimit,proto3" json:"at_connection_limit,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Gateway) Reset() {
@@ -7366,6 +7367,13 @@ func (x *Gateway) GetMetricsAddr() string {
 		return x.MetricsAddr
 	}
 	return ""
+}
+
+func (x *Gateway) GetAtConnectionLimit() bool {
+	if x != nil {
+		return x.AtConnectionLimit
+	}
+	return false
 }
 
 // Gateways asks the leader for the live gateways, and for one of their keys.
@@ -13124,13 +13132,14 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\vlost_inodes\x18\x01 \x01(\rR\n" +
 	"lostInodes\x12\x1d\n" +
 	"\n" +
-	"lost_locks\x18\x02 \x01(\rR\tlostLocks\"\x8a\x01\n" +
+	"lost_locks\x18\x02 \x01(\rR\tlostLocks\"\xba\x01\n" +
 	"\aGateway\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1a\n" +
 	"\bprotocol\x18\x03 \x01(\tR\bprotocol\x12\x12\n" +
 	"\x04addr\x18\x04 \x01(\tR\x04addr\x12!\n" +
-	"\fmetrics_addr\x18\x05 \x01(\tR\vmetricsAddr\"+\n" +
+	"\fmetrics_addr\x18\x05 \x01(\tR\vmetricsAddr\x12.\n" +
+	"\x13at_connection_limit\x18\x06 \x01(\bR\x11atConnectionLimit\"+\n" +
 	"\bGateways\x12\x1f\n" +
 	"\vkey_purpose\x18\x01 \x01(\tR\n" +
 	"keyPurpose\"U\n" +

@@ -41,11 +41,17 @@ type Host struct {
 
 // Announce makes "cfs admin status" list a gateway, and returns the address that it shows.
 func (h *Host) Announce(ctx context.Context, c *client.Client, protocol, host string, port int) (string, error) {
+	self := h.Describe(protocol, host, port)
+	return self.Addr, c.Announce(ctx, self)
+}
+
+// Describe returns the announcement of a gateway.
+func (h *Host) Describe(protocol, host string, port int) cfs.Gateway {
 	self := cfs.Gateway{Protocol: protocol, Addr: net.JoinHostPort(host, strconv.Itoa(port)), MetricsAddr: h.MetricsAddr}
 	if metricsHost, port, err := net.SplitHostPort(h.MetricsAddr); err == nil && IsWildcard(metricsHost) {
 		self.MetricsAddr = net.JoinHostPort(host, port)
 	}
-	return self.Addr, c.Announce(ctx, self)
+	return self
 }
 
 // IsWildcard reports whether a listener on host accepts connections to any address.

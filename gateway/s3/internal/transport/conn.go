@@ -1,12 +1,8 @@
 package transport
 
 import (
-	"context"
-	"errors"
 	"io"
-	"log/slog"
 	"net"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -14,69 +10,11 @@ import (
 )
 
 const (
-	// maxConnections bounds the open connections. Further ones are closed at once.
-	maxConnections = 8192
 	// lingerTimeout bounds how long a connection discards a rejected body before it closes.
 	lingerTimeout = 2 * time.Second
 	// stallParts is the number of timeouts in a row after which a write has stalled.
 	stallParts = 4
-	// acceptRetryInterval is the pause after a failed accept.
-	acceptRetryInterval = time.Second
 )
-
-// listener tracks its open connections.
-type listener struct {
-	net.Listener
-	stallTimeout time.Duration
-	log          *slog.Logger
-	ctx          context.Context // see Config
-	contact      *contact.Monitor
-
-	mu    sync.Mutex
-	conns map[*conn]struct{}
-	open  sync.WaitGroup
-}
-
-// Accept implements net.Listener. It fails only when the listener is closed, because fasthttp stops
-// at the first error, even at a passing lack of file descriptors.
-func (l *listener) Accept() (net.Conn, error) {
-	for {
-		nc, err := l.Listener.Accept()
-		if errors.Is(err, net.ErrClosed) {
-			return nil, err
-		}
-		if err != nil {
-			l.log.Warn("cannot accept a connection", "err", err)
-			time.Sleep(acceptRetryInterval)
-		} else if c := (&conn{Conn: nc, listener: l}); l.add(c) {
-			return c, nil
-		} else {
-			_ = nc.Close() // A response would need a TLS handshake, which could stall this loop.
-		}
-	}
-}
-
-// add tracks a connection, and reports whether the limit allows it.
-func (l *listener) add(c *conn) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if len(l.conns) == maxConnections {
-		return false
-	}
-	c.requests = l.contact.Accept(l.ctx, c.closeIfIdle)
-	l.conns[c] = struct{}{}
-	l.open.Add(1)
-	return true
-}
-
-// abort makes the reads and writes of all connections fail.
-func (l *listener) abort() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for c := range l.conns {
-		_ = c.Conn.Close() // It fails only if the connection is closed.
-	}
-}
 
 // conn fails a read or write that makes no progress. A transfer may take any time in total.
 type conn struct {
@@ -88,6 +26,10 @@ type conn struct {
 	lastRead time.Time
 	answered bool // The handler has returned, and no part of the next request has been read.
 
+	// usage says whether the listener may close the connection to make room.
+	usage usage
+	// spare is set while the connection is beyond the limit. It changes under the listener's lock.
+	spare atomic.Bool
 	// idle is set while Read waits for the next request, after a response has been sent.
 	idle atomic.Bool
 	// hasDeadline is set while a caller's read deadline replaces the stall timeout.
@@ -113,6 +55,8 @@ func (c *conn) Read(p []byte) (int, error) {
 		if c.requests.IsStale() {
 			return 0, io.EOF
 		}
+		c.usage.rest(c.listener.now())
+		defer c.usage.resume() // Server.handle learns of an eviction.
 	}
 	if !c.hasDeadline.Load() {
 		_ = c.Conn.SetReadDeadline(time.Now().Add(c.listener.stallTimeout)) // Read fails too.
@@ -168,6 +112,6 @@ func (c *conn) Close() error {
 	defer l.open.Done()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.conns, c)
+	l.removeLocked(c)
 	return c.Conn.Close()
 }

@@ -3,6 +3,7 @@ package transport
 import (
 	"crypto/tls"
 	"errors"
+	"net"
 	"os"
 	"time"
 
@@ -59,8 +60,9 @@ func (w *hangUpWatch) stop(c *conn) {
 	w.done = nil
 }
 
-func connOf(rc *fasthttp.RequestCtx) *conn {
-	nc := rc.Conn()
+func connOf(rc *fasthttp.RequestCtx) *conn { return unwrap(rc.Conn()) }
+
+func unwrap(nc net.Conn) *conn {
 	if secure, ok := nc.(*tls.Conn); ok {
 		nc = secure.NetConn()
 	}

@@ -26,6 +26,11 @@ const (
 	idleTimeout = 2 * time.Minute
 )
 
+var errNoConnection = s3err.APIError{
+	Code: "SlowDown", HTTPStatusCode: fasthttp.StatusServiceUnavailable,
+	Description: "All of the gateway's connections have requests in flight. Try again.",
+}
+
 // Config configures a Server.
 type Config struct {
 	TLS *tls.Config // nil for plain HTTP
@@ -33,6 +38,10 @@ type Config struct {
 	Handler fasthttp.RequestHandler
 	// Domain is the suffix of the hosts that name a bucket, or empty.
 	Domain string
+	// MaxConnections bounds the connections that serve any request. 0 means DefaultMaxConnections.
+	MaxConnections int
+	// IsProbe reports whether a request is a health check, which is served even beyond that limit.
+	IsProbe func(*fasthttp.RequestCtx) bool
 	// StallTimeout bounds the arrival of a request's headers, and every pause in a body.
 	StallTimeout time.Duration
 	// Context is the parent of the requests' contexts, and Contact, if set, applies its rules.
@@ -52,15 +61,12 @@ type Server struct {
 // Serve serves connections from l, which the Server closes.
 func Serve(l net.Listener, cfg Config) *Server {
 	s := &Server{cfg: cfg, served: make(chan struct{})}
-	s.listener = &listener{
-		Listener: l, stallTimeout: cfg.StallTimeout, log: cfg.Logger, ctx: cfg.Context, contact: cfg.Contact,
-		conns: map[*conn]struct{}{},
-	}
+	s.listener = newListener(l, &cfg)
 	s.http = &fasthttp.Server{
 		Handler: s.handle, ErrorHandler: rejectMalformed, Name: "ClaudeFS", Logger: logger{cfg.Logger},
 		ReadBufferSize: maxHeaderBytes, WriteBufferSize: writeBufferBytes,
 		ReadTimeout: cfg.StallTimeout, IdleTimeout: idleTimeout, CloseOnShutdown: true,
-		StreamRequestBody: true,
+		StreamRequestBody: true, ConnState: noteState,
 		// Otherwise a form is spooled to local files before its sender is authenticated.
 		DisablePreParseMultipartForm: true,
 		// Otherwise errors quote the request, which may hold a signature.
@@ -82,7 +88,14 @@ func Serve(l net.Listener, cfg Config) *Server {
 func (s *Server) handle(rc *fasthttp.RequestCtx) {
 	_ = rc.Conn().SetReadDeadline(time.Time{}) // The deadline was for the headers.
 	c := connOf(rc)
-	c.answered = false // A pipelined request needs no Read before its body.
+	c.answered = false     // A pipelined request needs no Read before its body.
+	if !c.usage.resume() { // The connection is closed, so its client will send the request again.
+		closeAfterResponse(rc)
+		return
+	}
+	if c.spare.Load() && !s.admitSpare(rc, c) {
+		return
+	}
 	b, err := openBody(rc, s.cfg.Domain)
 	if err != nil {
 		reject(rc, err)
@@ -95,6 +108,32 @@ func (s *Server) handle(rc *fasthttp.RequestCtx) {
 		closeAfterResponse(rc)
 	}
 	c.answered = true
+}
+
+// admitSpare reports whether the request of a spare connection may run, and otherwise refuses it.
+func (s *Server) admitSpare(rc *fasthttp.RequestCtx, c *conn) bool {
+	const chunked = -1
+	length := rc.Request.Header.ContentLength()
+	hasBody := length > 0 || length == chunked // Its sender could keep the spare place.
+	if !hasBody && s.cfg.IsProbe != nil && s.cfg.IsProbe(rc) {
+		rc.SetConnectionClose()
+		return true
+	}
+	if s.listener.promote(c) {
+		return true
+	}
+	reject(rc, errNoConnection)
+	c.usage.rest(s.listener.now() + firstRequestTime) // Its lingering must not keep a probe out.
+	return false
+}
+
+// noteState protects a connection from the first byte of a request. A spare one is protected only
+// when its headers are complete, or else slow senders could keep a probe out.
+func noteState(nc net.Conn, state fasthttp.ConnState) {
+	if c := unwrap(nc); state == fasthttp.StateActive && !c.spare.Load() {
+		c.answered = false // The rest of a pipelined request may still have to be read.
+		c.usage.resume()
+	}
 }
 
 // rejectMalformed responds to a request that could not be read.
@@ -126,6 +165,13 @@ func (s *Server) Connections() int {
 	s.listener.mu.Lock()
 	defer s.listener.mu.Unlock()
 	return len(s.listener.conns)
+}
+
+// ReachedLimit reports whether a new connection has met the limit within the given time.
+func (s *Server) ReachedLimit(within time.Duration) bool {
+	s.listener.mu.Lock()
+	defer s.listener.mu.Unlock()
+	return !s.listener.lastFull.IsZero() && time.Since(s.listener.lastFull) < within
 }
 
 // Close stops accepting requests, and waits for those in flight. When ctx ends, it breaks their
