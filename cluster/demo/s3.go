@@ -4,11 +4,13 @@ import (
 	"context"
 
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/verify/s3client"
 )
 
 // s3Name is the name of the demo's S3 gateway, and of the directory that holds its buckets.
 const s3Name = "s3"
+
+// s3Region is a region in which clients presign URLs with signature version 4 by default.
+const s3Region = "us-east-2"
 
 func startS3(ctx context.Context, c *cluster.Cluster) error {
 	_, err := c.StartS3(ctx, s3Name, "", "--export", "/"+s3Name)
@@ -24,6 +26,6 @@ func s3Env(ctx context.Context, c *cluster.Cluster) (string, error) {
 	}
 	id, secret, err := c.CreateAccessKey(ctx, 0, 0)
 	return export("AWS_ENDPOINT_URL", "http://"+g.Addr) + export("AWS_ACCESS_KEY_ID", id) + export("AWS_SECRET_ACCESS_KEY", secret) +
-		export("AWS_REGION", s3client.Region) + export("AWS_DEFAULT_REGION", s3client.Region) +
+		export("AWS_REGION", s3Region) + export("AWS_DEFAULT_REGION", s3Region) +
 		"unset AWS_SESSION_TOKEN AWS_ENDPOINT_URL_S3\n", err
 }

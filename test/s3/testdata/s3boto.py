@@ -6,12 +6,11 @@ import sys
 import urllib.request
 
 import boto3
-import botocore.config
 import botocore.exceptions
 
 directory = pathlib.Path(sys.argv[1])
 bucket = directory.name
-s3 = boto3.client("s3", endpoint_url=os.environ["AWS_ENDPOINT_URL"], config=botocore.config.Config(signature_version="s3v4"))
+s3 = boto3.client("s3", endpoint_url=os.environ["AWS_ENDPOINT_URL"])
 
 
 def get(key):
@@ -33,6 +32,9 @@ try:
 except botocore.exceptions.ClientError as error:
     assert error.response["Error"]["Code"] == "PreconditionFailed", error
 
+# The region is the manual's. In us-east-1, boto3 would presign with signature version 2.
+s3.create_bucket(Bucket=bucket + "-new")
+s3.delete_bucket(Bucket=bucket + "-new")
 url = s3.generate_presigned_url("get_object", Params={"Bucket": bucket, "Key": key})
 assert urllib.request.urlopen(url).read() == b"other"
 
