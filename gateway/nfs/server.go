@@ -117,6 +117,7 @@ func (s *Server) addPrograms(context.Context) error {
 		Capability: pnfs.NewChecker(s.exports, time.Now).Check,
 	})
 	s.rpc.Register(nfs3.Program, nfs3.Version, s.nfs3)
+	s.rpc.Register(nfs3.ACLProgram, nfs3.Version, s.nfs3.ACL())
 	s.rpc.Register(mount.Program, mount.Version, mount.New(s.exports, s.observer))
 	return nil
 }

@@ -94,8 +94,36 @@ func checkMount(t *testing.T, g harness.Guest, m nfsMount) {
 	inDir("user", checkCopyAsUser)
 	if m.name == "v3" { // git is slow under emulation, and only NFSv3 checks the mode on every write.
 		inDir("git", checkCloneAsUser)
+		inDir("acl", checkACLs)
 	}
 	t.Run("locks", func(t *testing.T) { checkLocks(t, g, m) })
+}
+
+// checkACLs runs setfacl, getfacl and programs that copy ACLs, as a user.
+func checkACLs(t *testing.T, dir string) {
+	const script = `
+		show() { echo "$1: $(getfacl -cnE "$1" | xargs)"; }
+		umask 022 && mkdir team && cd team && setfacl -m g:2000:rwx,d:g:2000:rwx,d:o::- . && show .
+		echo a > new && chmod u+x new && show new
+		mkdir sub && show sub
+		echo a > taken && setfacl -x g:2000 taken && sed -i s/a/b/ taken && show taken
+		echo a > one && setfacl --set u::rw,u:1002:rw,g::-,o::- one && sed -i s/a/b/ one && cp -p one ../copy && show ../copy
+		chmod 600 one && show one
+		setfacl -k . && setfacl -b . && show .`
+	cmd := exec.Command("sh", "-ec", script)
+	cmd.Dir, cmd.SysProcAttr = dir, &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 1001, Gid: 1001}}
+	const defaults = "default:user::rwx default:group::r-x default:group:2000:rwx default:mask::rwx default:other::---"
+	const want = ".: user::rwx group::r-x group:2000:rwx mask::rwx other::r-x " + defaults + `
+new: user::rwx group::r-x group:2000:rwx mask::rw- other::---
+sub: user::rwx group::r-x group:2000:rwx mask::rwx other::--- ` + defaults + `
+taken: user::rw- group::r-x other::---
+../copy: user::rw- user:1002:rw- group::--- mask::rw- other::---
+one: user::rw- user:1002:rw- group::--- mask::--- other::---
+.: user::rwx group::r-x other::r-x
+`
+	if out, err := cmd.CombinedOutput(); err != nil || string(out) != want {
+		t.Errorf("%v, with the output:\n%swant:\n%s", err, out, want)
+	}
 }
 
 // checkVolume checks a snapshot and a quota.
@@ -151,7 +179,7 @@ func checkReload(t *testing.T, g harness.Guest) {
 	reload(nfsExport + " /team " + harness.GuestIP + "(no_root_squash)")
 	defer unix.Umask(unix.Umask(0o027))
 	locked := map[string]*os.File{}
-	for version, want := range map[string]uint32{"3": 0o640, "4.1": 0o640, "4.2": 0o664} {
+	for version, want := range map[string]uint32{"3": 0o664, "4.1": 0o640, "4.2": 0o664} {
 		point := "/mnt/team" + version
 		must(t, os.MkdirAll(point, 0o755))
 		harness.Output(t, "mount", "-t", "nfs", "-o", "proto=tcp,vers="+version, nfsHostName+":/team", point)

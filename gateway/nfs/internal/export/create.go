@@ -26,14 +26,15 @@ type Change struct {
 // Apply sets attributes. The owner of a file may set its size whatever the mode is, because the
 // client may have opened it before the mode changed.
 func (o Object) Apply(ctx context.Context, cred cfs.Cred, ch Change) (cfs.Attr, error) {
-	a, err := o.FS.SetAttr(ctx, cred, o.Ino, ch.Mask, ch.To)
+	a, err := o.SetAttr(ctx, cred, ch)
 	if ch.Mask&cfs.SetSize == 0 || !errors.Is(err, cfs.Access) {
 		return a, err
 	}
 	if err := o.FS.Truncate(ctx, cred, o.Ino, ch.To.Size); err != nil {
 		return a, err
 	}
-	return o.FS.SetAttr(ctx, cred, o.Ino, ch.Mask&^cfs.SetSize, ch.To)
+	ch.Mask &^= cfs.SetSize
+	return o.SetAttr(ctx, cred, ch)
 }
 
 // Node describes an inode to create.

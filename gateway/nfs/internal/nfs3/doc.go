@@ -1,7 +1,8 @@
-// Package nfs3 serves NFS version 3 (RFC 1813) on a table of exports.
+// Package nfs3 serves NFS version 3 (RFC 1813) and its ACL protocol on a table of exports.
 //
 //	s := nfs3.New(nfs3.Config{Client: c, Exports: exports, Observer: o})
 //	rpcServer.Register(nfs3.Program, nfs3.Version, s)
+//	rpcServer.Register(nfs3.ACLProgram, nfs3.Version, s.ACL())
 //
 // The server keeps no state for a client except the duplicate request cache. Each procedure decodes
 // all its arguments, resolves its file handles, calls package vfs and appends its results. If it

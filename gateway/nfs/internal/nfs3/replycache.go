@@ -37,11 +37,11 @@ const (
 
 // replyKey identifies a call. It has no port, because a client may reconnect from another one.
 type replyKey struct {
-	client         netip.Addr
-	privileged     bool
-	xid, proc, uid uint32
-	size           int
-	checksum       uint64
+	client               netip.Addr
+	privileged           bool
+	xid, prog, proc, uid uint32
+	size                 int
+	checksum             uint64
 }
 
 // cachedReply is a call in progress, or its results.
@@ -110,7 +110,7 @@ func (h *clientHeap) Pop() any {
 func (rc *replyCache) begin(ctx context.Context, c *rpc.Call) (*cachedReply, error) {
 	args := c.Args.Rest()
 	key := replyKey{
-		client: c.From.Addr(), privileged: c.From.Port() < 1024, xid: c.XID, proc: c.Proc, uid: c.Cred.UID,
+		client: c.From.Addr(), privileged: c.From.Port() < 1024, xid: c.XID, prog: c.Prog, proc: c.Proc, uid: c.Cred.UID,
 		size: len(args), checksum: maphash.Bytes(rc.seed, args[:min(len(args), checksumBytes)]),
 	}
 	for {

@@ -65,10 +65,12 @@ var procedures = [...]procedure{
 	procCommit: {"commit", (*request).commit, "w", repeatable},
 }
 
-// Operations returns the names of the procedures, by number.
-func Operations() []string {
-	names := make([]string, len(procedures))
-	for i, p := range procedures {
+// Operations returns the names of the procedures, by number, and then those of ACLProgram.
+func Operations() []string { return append(namesOf(procedures[:]), namesOf(aclProcedures[:])...) }
+
+func namesOf(table []procedure) []string {
+	names := make([]string, len(table))
+	for i, p := range table {
 		names[i] = p.name
 	}
 	return names
@@ -87,16 +89,17 @@ type Config struct {
 
 // Server is the rpc.Handler of NFS version 3.
 type Server struct {
-	cfg        Config
-	nfs3, pnfs *observe.Protocol
-	replies    *replyCache
+	cfg             Config
+	nfs3, acl, pnfs *observe.Protocol
+	replies         *replyCache
 }
 
 // New returns a Server.
 func New(cfg Config) *Server {
 	return &Server{
 		cfg: cfg, replies: newReplyCache(maxCachedReplies),
-		nfs3: cfg.Observer.Protocol("nfs3", Operations()),
+		nfs3: cfg.Observer.Protocol("nfs3", namesOf(procedures[:])),
+		acl:  cfg.Observer.Protocol("nfsacl", namesOf(aclProcedures[:])),
 		pnfs: cfg.Observer.Protocol("pnfs", []string{procRead: "read", procWrite: "write", procCommit: "commit"}),
 	}
 }
@@ -106,16 +109,21 @@ func (s *Server) Replays() uint64 { return s.replies.hits.Load() }
 
 // ServeRPC implements rpc.Handler.
 func (s *Server) ServeRPC(ctx context.Context, c *rpc.Call) error {
+	return s.serve(ctx, c, s.nfs3, procedures[:])
+}
+
+// serve answers a call of the program whose procedures are in table.
+func (s *Server) serve(ctx context.Context, c *rpc.Call, protocol *observe.Protocol, table []procedure) error {
 	switch {
-	case !s.nfs3.Has(c.Proc):
+	case !protocol.Has(c.Proc):
 		return rpc.ErrProcUnavail
 	case c.Proc == 0:
-		s.nfs3.Begin(ctx, 0).End("", nil)
+		protocol.Begin(ctx, 0).End("", nil)
 		return nil
 	}
-	p := &procedures[c.Proc]
+	p := &table[c.Proc]
 	if p.replay == repeatable {
-		_, err := s.execute(ctx, c, p)
+		_, err := s.execute(ctx, c, protocol, p)
 		return err
 	}
 	// The deadline of a WRITE starts later, because its data may have to cross a slow link.
@@ -129,15 +137,15 @@ func (s *Server) ServeRPC(ctx context.Context, c *rpc.Call) error {
 	if entry == nil {
 		return err
 	}
-	final, err := s.execute(ctx, c, p)
+	final, err := s.execute(ctx, c, protocol, p)
 	s.replies.end(entry, c, final && p.replay == once)
 	return err
 }
 
 // execute runs a procedure. It returns an error only if the call gets no NFS status. final reports
 // whether the reply is worth caching, which one to a caller without a valid handle is not.
-func (s *Server) execute(ctx context.Context, c *rpc.Call, p *procedure) (final bool, _ error) {
-	r := &request{server: s, exports: s.cfg.Exports.Table(), call: c, args: &c.Args, reply: &c.Reply, protocol: s.nfs3}
+func (s *Server) execute(ctx context.Context, c *rpc.Call, protocol *observe.Protocol, p *procedure) (final bool, _ error) {
+	r := &request{server: s, exports: s.cfg.Exports.Table(), call: c, args: &c.Args, reply: &c.Reply, protocol: protocol}
 	if s.cfg.Capability != nil && s.pnfs.Has(c.Proc) && startsWithCapability(c.Args) {
 		r.protocol = s.pnfs
 	}

@@ -122,7 +122,7 @@ func (c *compound) setAttr(ctx context.Context) nfsstat.Status {
 		ch.Mask &^= cfs.SetSize | cfs.SetMtimeNow
 		done.Add(proto.AttrSize)
 	}
-	_, err := c.current.FS.SetAttr(ctx, c.cred(), c.current.Ino, ch.Mask, ch.To)
+	_, err := c.current.SetAttr(ctx, c.cred(), ch.Change)
 	if err == nil {
 		done = ch.set
 	}
