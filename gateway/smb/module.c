@@ -11,6 +11,10 @@ static const struct vfs_fn_pointers functions = {
 	.create_file_fn = cfs_create_file,
 	.get_real_filename_at_fn = cfs_get_real_filename_at,
 
+	.fget_nt_acl_fn = cfs_fget_nt_acl,
+	.fset_nt_acl_fn = cfs_fset_nt_acl,
+	.fsetxattr_fn = cfs_fsetxattr,
+
 	.file_id_create_fn = cfs_file_id_create,
 	.fget_dos_attributes_fn = cfs_fget_dos_attributes,
 

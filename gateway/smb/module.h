@@ -28,6 +28,13 @@ struct cfs_share {
 	dev_t dev;	   /* the mount's device number on this machine */
 	uint64_t fsid;
 	uint64_t root_ino; /* the cluster's number for the mount's root */
+
+	/* These describe the running request. */
+	bool share_sets_mode;  /* a new file's mode comes from smb.conf, and not from the client */
+	bool inheriting;       /* the module itself is setting a new file's Windows ACL */
+	bool keeps_stored_acl; /* see cfs_fsetxattr */
+	/* The last translation of a POSIX ACL. It is only compared, and may have been freed. */
+	const struct security_descriptor *translated;
 };
 
 static inline struct cfs_share *cfs_share(const vfs_handle_struct *handle)
@@ -130,6 +137,9 @@ void cfs_strip_snapshot(vfs_handle_struct *handle, char *path);
 /* Returns the time in the timewarp context of the running SMB2 CREATE request, or 0. */
 NTTIME cfs_request_twrp(const connection_struct *conn);
 
+/* Reports whether an SMB2 CREATE request is running. */
+bool cfs_request_is_open(const connection_struct *conn);
+
 /* version_read.c */
 
 int cfs_openat(vfs_handle_struct *handle, const files_struct *dirfsp,
@@ -167,6 +177,44 @@ int cfs_renameat(vfs_handle_struct *handle, files_struct *src_dir, const struct 
 int cfs_linkat(vfs_handle_struct *handle, files_struct *src_dir, const struct smb_filename *src,
 	       files_struct *dst_dir, const struct smb_filename *dst, int flags);
 int cfs_lchown(vfs_handle_struct *handle, const struct smb_filename *name, uid_t uid, gid_t gid);
+
+/* rights.c */
+
+/* Reports whether uid is the session's user, also while Samba acts as root. */
+bool cfs_is_user(const vfs_handle_struct *handle, uid_t uid);
+NTSTATUS cfs_fget_nt_acl(vfs_handle_struct *handle, files_struct *fsp, uint32_t parts,
+			 TALLOC_CTX *mem_ctx, struct security_descriptor **sd);
+NTSTATUS cfs_fset_nt_acl(vfs_handle_struct *handle, files_struct *fsp, uint32_t parts,
+			 const struct security_descriptor *sd);
+int cfs_fsetxattr(vfs_handle_struct *handle, files_struct *fsp, const char *name, const void *value,
+		  size_t size, int flags);
+
+/* Removes a name. If the kernel refuses, Samba does not try again as root. */
+int cfs_unlink_as_user(vfs_handle_struct *handle, files_struct *dirfsp,
+		       const struct smb_filename *name, int flags);
+
+/* Reports whether the kernel would let the user remove an existing name. */
+bool cfs_may_delete(vfs_handle_struct *handle, const struct smb_filename *name);
+
+/* inherit.c */
+
+#define CFS_INHERITABLE (SEC_ACE_FLAG_OBJECT_INHERIT | SEC_ACE_FLAG_CONTAINER_INHERIT)
+
+/*
+ * Widens the mode of a new file to widest, and sets a umask that takes the difference away again.
+ * A default ACL then overrides the share's masks. The caller restores the returned umask.
+ */
+mode_t cfs_begin_create(vfs_handle_struct *handle, mode_t *mode, mode_t widest);
+
+/* Gives a new file the inheritable entries of its directory's stored Windows ACL. */
+void cfs_inherit_windows_acl(vfs_handle_struct *handle, files_struct *fsp);
+
+/*
+ * acl_xattr shows three inheritable entries for a directory that has none. This reports whether fsp
+ * is a directory without a default ACL, and sd has no other inheritable entries than those.
+ */
+bool cfs_inherits_only_invented(vfs_handle_struct *handle, files_struct *fsp,
+				const struct security_descriptor *sd);
 
 /* create.c */
 

@@ -50,9 +50,10 @@ static NTTIME parse_twrp(struct smbd_smb2_request *req)
 	return twrp;
 }
 
-NTTIME cfs_request_twrp(const connection_struct *conn)
+/* Returns the number of CREATE requests that seem to be running, and the last of them. */
+static size_t find_running(const connection_struct *conn, struct smbd_smb2_request **running)
 {
-	struct smbd_smb2_request *running = NULL;
+	size_t count = 0;
 
 	/* An SMB1 connection has no requests in these lists. */
 	if (conn->sconn == NULL || conn->sconn->client == NULL) {
@@ -60,15 +61,26 @@ NTTIME cfs_request_twrp(const connection_struct *conn)
 	}
 	for (struct smbXsrv_connection *c = conn->sconn->client->connections; c; c = c->next) {
 		for (struct smbd_smb2_request *req = c->smb2.requests; req; req = req->next) {
-			if (!is_running_create(req, conn)) {
-				continue;
+			if (is_running_create(req, conn)) {
+				*running = req;
+				count++;
 			}
-			/* A deferred open looks the same just before it is retried. */
-			if (running != NULL) {
-				return 0;
-			}
-			running = req;
 		}
 	}
-	return running != NULL ? parse_twrp(running) : 0;
+	return count;
+}
+
+NTTIME cfs_request_twrp(const connection_struct *conn)
+{
+	struct smbd_smb2_request *running = NULL;
+
+	/* A deferred open looks the same just before it is retried. */
+	return find_running(conn, &running) == 1 ? parse_twrp(running) : 0;
+}
+
+bool cfs_request_is_open(const connection_struct *conn)
+{
+	struct smbd_smb2_request *running = NULL;
+
+	return find_running(conn, &running) > 0;
 }

@@ -54,7 +54,14 @@ int cfs_openat(vfs_handle_struct *handle, const files_struct *dirfsp,
 		name = &version->name;
 		next_how.flags |= O_NOFOLLOW;
 	}
-	ret = SMB_VFS_NEXT_OPENAT(handle, dirfsp, name, fsp, &next_how);
+	if (how->flags & O_CREAT) {
+		mode_t saved_umask = cfs_begin_create(handle, &next_how.mode, 0666);
+
+		ret = SMB_VFS_NEXT_OPENAT(handle, dirfsp, name, fsp, &next_how);
+		umask(saved_umask);
+	} else {
+		ret = SMB_VFS_NEXT_OPENAT(handle, dirfsp, name, fsp, &next_how);
+	}
 	talloc_free(version);
 	return ret;
 }

@@ -10,7 +10,16 @@
 int cfs_mkdirat(vfs_handle_struct *handle, files_struct *dirfsp, const struct smb_filename *name,
 		mode_t mode)
 {
-	return name->twrp != 0 ? cfs_fail(EROFS) : SMB_VFS_NEXT_MKDIRAT(handle, dirfsp, name, mode);
+	mode_t saved_umask;
+	int ret;
+
+	if (name->twrp != 0) {
+		return cfs_fail(EROFS);
+	}
+	saved_umask = cfs_begin_create(handle, &mode, 0777);
+	ret = SMB_VFS_NEXT_MKDIRAT(handle, dirfsp, name, mode);
+	umask(saved_umask);
+	return ret;
 }
 
 int cfs_mknodat(vfs_handle_struct *handle, files_struct *dirfsp, const struct smb_filename *name,
@@ -37,7 +46,7 @@ int cfs_unlinkat(vfs_handle_struct *handle, files_struct *dirfsp, const struct s
 	if (name->twrp != 0) {
 		return cfs_fail(EROFS);
 	}
-	return SMB_VFS_NEXT_UNLINKAT(handle, dirfsp, name, flags);
+	return cfs_unlink_as_user(handle, dirfsp, name, flags);
 }
 
 #if SAMBA_VERSION_MINOR >= 22

@@ -64,6 +64,10 @@ func TestSMB(t *testing.T) {
 	t.Run("MacStreams", s.macStreams)
 	t.Run("Permissions", s.permissions)
 	t.Run("WindowsACLs", s.windowsACLs)
+	t.Run("Ownership", s.ownership)
+	t.Run("DeleteRight", s.deleteRight)
+	t.Run("NewFiles", s.newFiles)
+	t.Run("WindowsInheritance", s.windowsInheritance)
 	t.Run("NoOplocksOrStaleData", s.noOplocksOrStaleData)
 	t.Run("TwoServersAreCoherent", s.twoServersAreCoherent)
 	t.Run("UnusualLocks", s.unusualLocks)
@@ -84,6 +88,9 @@ func startSMBTest(t *testing.T) *smbTest {
 		{Name: "plain", Path: s.a.Point, WithoutModule: true},
 		{Name: "volume", Path: s.a.Point + "/volume"},
 		{Name: "readonly", Path: s.a.Point, ReadOnly: true},
+		{Name: "admin", Path: s.a.Point, Options: []string{"admin users = " + smbOtherUser}},
+		{Name: "dos", Path: s.a.Point, Options: []string{"claudefs:dos filemode = yes"}},
+		{Name: "inherit", Path: s.a.Point, Options: []string{"inherit owner = yes", "create mask = 0640"}},
 		{Name: "foreign", Path: t.TempDir()},
 		{Name: "oplocks", Path: s.a.Point, Options: oplocks},
 		{Name: "plain-oplocks", Path: s.a.Point, Options: oplocks, WithoutModule: true},

@@ -40,15 +40,60 @@ type File struct {
 // Open opens a file for reading and writing, without an oplock, and shares it with all other opens.
 // The path is relative to the share, with slashes.
 func (c *Client) Open(ctx context.Context, path string, how Disposition) (*File, error) {
-	const (
-		impersonate  uint32 = 2
-		readWrite    uint32 = 0xC0000000
-		shareAll     uint32 = 7
-		nonDirectory uint32 = 0x40
-	)
+	return c.create(ctx, path, ReadAccess|WriteAccess, how, nonDirectory)
+}
+
+// The options of a CREATE request.
+const (
+	directory     uint32 = 0x1
+	nonDirectory  uint32 = 0x40
+	deleteOnClose uint32 = 0x1000
+)
+
+// Mkdir creates a directory.
+func (c *Client) Mkdir(ctx context.Context, path string) error {
+	f, err := c.create(ctx, path, ReadACL, New, directory)
+	if err != nil {
+		return err
+	}
+	return f.Close(ctx)
+}
+
+// Remove deletes a file or an empty directory.
+func (c *Client) Remove(ctx context.Context, path string) error {
+	f, err := c.create(ctx, path, DeleteAccess, Existing, deleteOnClose)
+	if err != nil {
+		return err
+	}
+	return f.Close(ctx)
+}
+
+// MarkDeleted makes the last close delete a file that was opened with DeleteAccess.
+func (f *File) MarkDeleted(ctx context.Context) error {
+	const dispositionClass = 13
+	return f.setInfo(ctx, fileInfo, dispositionClass, 0, []byte{1})
+}
+
+// Rename gives a file that was opened with DeleteAccess a path that does not exist.
+func (f *File) Rename(ctx context.Context, path string) error {
+	const renameClass = 10
 	name := toUTF16(strings.ReplaceAll(path, "/", `\`))
-	r := &request{command: cmdCreate, body: pack(uint16(57), zeros(2), impersonate, zeros(16), readWrite, zeros(4),
-		shareAll, how, nonDirectory, uint16(headerBytes+56), uint16(len(name)), zeros(8), name)}
+	return f.setInfo(ctx, fileInfo, renameClass, 0, pack(zeros(16), uint32(len(name)), name))
+}
+
+// The kinds of information about a file.
+const fileInfo, securityInfo uint8 = 1, 3
+
+func (f *File) setInfo(ctx context.Context, kind, class uint8, parts uint32, info []byte) error {
+	return f.c.call(ctx, &request{command: cmdSetInfo, body: pack(uint16(33), kind, class,
+		uint32(len(info)), uint16(headerBytes+32), zeros(2), parts, f.id, info)})
+}
+
+func (c *Client) create(ctx context.Context, path string, access Access, how Disposition, options uint32) (*File, error) {
+	const impersonate, shareAll uint32 = 2, 7
+	name := toUTF16(strings.ReplaceAll(path, "/", `\`))
+	r := &request{command: cmdCreate, body: pack(uint16(57), zeros(2), impersonate, zeros(16), access, zeros(4),
+		shareAll, how, options, uint16(headerBytes+56), uint16(len(name)), zeros(8), name)}
 	if err := c.call(ctx, r); err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
@@ -122,9 +167,8 @@ func (f *File) WriteAt(ctx context.Context, data []byte, off int64) error {
 
 // Truncate sets the file's size.
 func (f *File) Truncate(ctx context.Context, size int64) error {
-	const fileInfo, endOfFileClass uint8 = 1, 20
-	return f.c.call(ctx, &request{command: cmdSetInfo, body: pack(uint16(33), fileInfo, endOfFileClass,
-		uint32(8), uint16(headerBytes+32), zeros(6), f.id, size)})
+	const endOfFileClass = 20
+	return f.setInfo(ctx, fileInfo, endOfFileClass, 0, pack(size))
 }
 
 // LockMode selects the operation of Lock.

@@ -14,9 +14,14 @@ type Access uint32
 
 // The access rights.
 const (
-	ReadAccess  Access = 0x80000000
-	WriteAccess Access = 0x40000000
-	WriteACL    Access = 0x00040000
+	ReadAccess    Access = 0x80000000
+	WriteAccess   Access = 0x40000000
+	WriteACL      Access = 0x00040000
+	ExecuteAccess Access = 0x20000000
+	FullControl   Access = 0x10000000
+	DeleteAccess  Access = 0x00010000
+	ReadACL       Access = 0x00020000
+	WriteOwner    Access = 0x00080000
 )
 
 // Caching is the kind of permission to cache a file's data that a client requests.
@@ -76,35 +81,10 @@ const (
 
 // Info returns information about the file.
 func (f *File) Info(ctx context.Context, class InfoClass) ([]byte, error) {
-	const fileInfo, maxOutputBytes = uint8(1), uint32(4096)
+	const maxOutputBytes uint32 = 4096
 	r := &request{command: cmdQueryInfo, body: pack(uint16(41), fileInfo, class, maxOutputBytes, zeros(16), f.id, zeros(1))}
 	if err := f.c.call(ctx, r); err != nil {
 		return nil, err
 	}
 	return section(r.reply, uint32At(r.reply, headerBytes)>>16, uint32At(r.reply, headerBytes+4))
-}
-
-// Grant is an entry of a Windows ACL that allows a Unix user some access.
-type Grant struct {
-	UID    uint32
-	Access Access
-}
-
-// SetACL replaces the Windows ACL of a file that was opened with WriteACL.
-func (f *File) SetACL(ctx context.Context, grants ...Grant) error {
-	const (
-		securityInfo    uint8  = 3
-		daclOnly        uint32 = 4
-		control         uint16 = 0x9004 // self-relative, with a DACL that inherits nothing
-		descriptorBytes uint32 = 20
-		entryBytes      uint16 = 24
-	)
-	var entries []byte
-	for _, g := range grants { // Samba maps the SID S-1-22-1-N to user N.
-		entries = pack(entries, zeros(2), entryBytes, g.Access, "\x01\x02\x00\x00\x00\x00\x00\x16", uint32(1), g.UID)
-	}
-	descriptor := pack(uint16(1), control, zeros(12), descriptorBytes,
-		uint16(2), uint16(8+len(entries)), uint16(len(grants)), zeros(2), entries)
-	return f.c.call(ctx, &request{command: cmdSetInfo, body: pack(uint16(33), securityInfo, zeros(1),
-		uint32(len(descriptor)), uint16(headerBytes+32), zeros(2), daclOnly, f.id, descriptor)})
 }
