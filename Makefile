@@ -411,6 +411,9 @@ soak: deps build ## long runs: device log crashes (SEEDS), the namespace model (
 	cd replication/internal/stream && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^TestModel$$' -args -model.seeds $(SITE_SEEDS)
 	@echo "== S3, NFS and the SDK against their model"
 	cd gateway/s3 && CGO_ENABLED=0 $(TEST) -timeout 60m -run '^TestProtocolsAgainstModel$$' -args -mixed.seeds 200
+	@echo "== permissions of all front ends against those of a mount"
+	@hack/deps.sh smb
+	cd test/permissions && CGO_ENABLED=0 $(TEST) -v -timeout 60m -args -permissions.rounds 1000 -permissions.seed $(SIM_FIRST)
 	@echo "== linearizability"
 	cd test/linear && CGO_ENABLED=0 $(TEST) -timeout 240m -args -linear.time $(SOAK) -linear.runs $(RUNS)
 	@echo "== clusters under faults"
