@@ -12,6 +12,10 @@ const (
 	ContestTime = 15 * time.Minute
 	// MaxClaimIDs bounds those of a ReplayAdmit.
 	MaxClaimIDs = MaxXattrValue / 8
+	// MaxRemovedClaims bounds the names that the cluster remembers for a session, which has claimed
+	// them and from which others have removed them (LevelSafeguards). The removal of a name that is
+	// forgotten breaks its claim.
+	MaxRemovedClaims = 8192
 )
 
 // ReplayStep is what an OpReplay does.
@@ -43,8 +47,8 @@ const (
 	// Owner}, and fences the file: the session cannot write it for the rest of its absence.
 	// ReplayAdmit is Conflict from then on (LevelContainment, like the following steps).
 	ReplayBreakOwner
-	// ReplayFence fences the files whose broken lock leases had locks under them {Value: as for
-	// ReplayAdmit}.
+	// ReplayFence fences the files whose broken lock leases had locks under them {Index and Value:
+	// as for ReplayAdmit}.
 	ReplayFence
 	// ReplayAdmitFenced admits a session whose client has dropped the changes that relied on its
 	// broken locks and claims {Index: as of which it knows those, Value: as for ReplayAdmit}.

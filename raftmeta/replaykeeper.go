@@ -106,7 +106,7 @@ func (k *replayKeeper) admit(ctx context.Context, id cfs.SessionID, r *wirepb.Re
 		return nil, k.expire(ctx, id, reason)
 	}
 	// Only this request shows which broken leases were in use. The next one no longer lists them.
-	if _, err := k.step(ctx, id, cfs.ReplayFence, 0, r.Claims); err != nil {
+	if _, err := k.step(ctx, id, cfs.ReplayFence, r.Heard, r.Claims); err != nil {
 		return nil, err
 	}
 	b, err := control.Read(k.log, func(v fsm.Reader) (fsm.Breaks, error) {

@@ -88,12 +88,15 @@ func (a absenceTable) apply(asked ops.Replay) cfs.Kind {
 		case a.features().contained && a.touched(asked.Session, r.Since, lockBroken):
 			return cfs.Conflict
 		}
+		a.noteReturn(asked)
 		r.Admitted = true
 		a.put(asked.Session, r)
 	case cfs.ReplayFence, cfs.ReplayAdmitFenced:
 		return a.applyFenceStep(asked, r, suspended)
 	case cfs.ReplayEnd:
-		if !r.Admitted || r.Absence != asked.LogIndex {
+		// A client that asks for the end has nothing left that a retaken claim could have protected.
+		wasAdmitted := r.Admitted || a.lastRetaken(asked.Session) > r.Absence
+		if !wasAdmitted || r.Absence != asked.LogIndex {
 			return cfs.Conflict
 		}
 		a.uncount()
@@ -185,26 +188,53 @@ func (a absenceTable) noteChange(n *schema.Inode, aspects ...schema.Aspect) {
 	}
 }
 
-// noteEntry records that the command adds or removes an entry of dir, which the caller then stores.
-// claimant is that of the entry that it removes, or zero.
-func (a absenceTable) noteEntry(dir *schema.Inode, name string, claimant schema.Claimant) {
+// entryChange is what a command does to a name.
+type entryChange uint8
+
+const (
+	entryAdded entryChange = iota
+	entryRemoved
+	entryReplaced
+	entryRenamedAway
+)
+
+// noteEntry records that the command changes an entry of dir, which the caller then stores.
+// claimant is that of the old entry, or zero.
+//
+//	change                  another session's claim on the name
+//	removed                 is remembered; below cfs.LevelSafeguards it breaks
+//	added                   breaks if it was remembered
+//	replaced, renamed away  breaks
+func (a absenceTable) noteEntry(dir *schema.Inode, name string, change entryChange, claimant schema.Claimant) {
 	if !a.features().replay {
 		return
 	}
 	dir.Entries.Record(a.sess, unixSeconds(a.stamp))
 	a.noteChange(dir, schema.Data)
 	// The claimant may be cut off already, although it is not suspended yet.
-	if id := claimant.Session; id != 0 && id != a.sess {
-		r, replays := a.replay(id)
-		if replays && r.ClaimBroken != a.Index {
-			r.ClaimBroken = a.Index
-			a.put(id, r)
-		}
-		if replays && a.features().contained {
-			a.noteBroken(id, uint64(claimant.User))
-		}
+	switch isOthers := claimant.Session != 0 && claimant.Session != a.sess; {
+	case isOthers && change == entryRemoved && a.features().safeguards:
+		removedClaims{a}.remember(dir.Ino, name, claimant, a.Index)
+	case isOthers:
+		a.breakClaim(claimant, a.Index)
+	}
+	if change == entryAdded || change == entryReplaced {
+		removedClaims{a}.noteCreated(dir, name)
 	}
 	a.touch(dir, name, claimant.Session)
+}
+
+// breakClaim records that a claim was broken at a log index. It fences the claimant's user unless
+// the client has heard of that index.
+func (a absenceTable) breakClaim(by schema.Claimant, index uint64) {
+	r, replays := a.replay(by.Session)
+	if replays && r.ClaimBroken < index {
+		r.ClaimBroken = index
+		a.put(by.Session, r)
+	}
+	if replays && a.features().contained && a.brokenAt(by.Session, uint64(by.User)) < index {
+		a.Put(schema.BrokenKey(by.Session, uint64(by.User)), a.Encode().Broken(index))
+	}
 }
 
 // touch records a name for the absent sessions that had a directory's lease, and so may have

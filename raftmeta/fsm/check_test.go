@@ -78,7 +78,7 @@ func sound(t *testing.T) *harness {
 	seen := map[byte]bool{}
 	h.kv.each("", func(k, _ []byte) { seen[k[0]] = true })
 	for _, p := range []byte(allPrefixes()) {
-		if !seen[p] && p != schema.PrefixMute && p != schema.PrefixUseGap && p != schema.PrefixService && p != schema.PrefixCutQueue && p != schema.PrefixReplay && p != schema.PrefixTouched && p != schema.PrefixBroken && p != schema.PrefixSuspension && p != schema.PrefixRangeHolder && p != schema.PrefixRelocation && !strings.ContainsRune(volumePrefixes+replicationPrefixes+ownerPrefixes, rune(p)) {
+		if !seen[p] && p != schema.PrefixMute && p != schema.PrefixRemoved && p != schema.PrefixUseGap && p != schema.PrefixService && p != schema.PrefixCutQueue && p != schema.PrefixReplay && p != schema.PrefixTouched && p != schema.PrefixBroken && p != schema.PrefixSuspension && p != schema.PrefixRangeHolder && p != schema.PrefixRelocation && !strings.ContainsRune(volumePrefixes+replicationPrefixes+ownerPrefixes, rune(p)) {
 			t.Fatalf("the state has no row of prefix %c", p)
 		}
 	}

@@ -37,17 +37,17 @@ func (t *tx) replaceEntry(dir *schema.Inode, name string, old, n *schema.Inode, 
 	if t.features().snapshot != 0 {
 		d.Added = t.Index
 	}
-	var claimant schema.Claimant
-	if old != nil {
-		claimant = old.Claimant
+	if old == nil {
+		t.absences.noteEntry(dir, name, entryAdded, schema.Claimant{})
+	} else {
+		t.absences.noteEntry(dir, name, entryReplaced, old.Claimant)
 	}
-	t.absences.noteEntry(dir, name, claimant)
 	t.writeEntry(dir.Ino, name, t.Encode().Dirent(d))
 }
 
 // deleteEntry removes a name, which has the given claimant.
-func (t *tx) deleteEntry(dir *schema.Inode, name string, claimant schema.Claimant) {
-	t.absences.noteEntry(dir, name, claimant)
+func (t *tx) deleteEntry(dir *schema.Inode, name string, change entryChange, claimant schema.Claimant) {
+	t.absences.noteEntry(dir, name, change, claimant)
 	t.writeEntry(dir.Ino, name, nil)
 }
 

@@ -16,6 +16,7 @@ type features struct {
 	delegates  bool   // the level is cfs.LevelDelegations or above
 	policies   bool   // the level is cfs.LevelPolicies or above
 	contained  bool   // the level is cfs.LevelContainment or above
+	safeguards bool   // the level is cfs.LevelSafeguards or above
 	watermark  uint64 // see schema.Watermark
 	quotas     bool   // a volume has a quota
 	owners     bool   // a volume counts usage by owner
@@ -47,6 +48,7 @@ func (vw *view) features() *features {
 	level := vw.Level()
 	f.sharing, f.delegates, f.policies = level >= cfs.LevelSharing, level >= cfs.LevelDelegations, level >= cfs.LevelPolicies
 	f.contained = level >= cfs.LevelContainment
+	f.safeguards = level >= cfs.LevelSafeguards
 	if f.volumes = level >= cfs.LevelVolumes; f.volumes {
 		f.quotas, f.backups, f.snapshot = vw.Counter(schema.Quotas) != 0, vw.Counter(schema.Backups) != 0, vw.Counter(schema.NewestSnapshot)
 		f.replicated, f.site = vw.config().Site()

@@ -6,6 +6,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 // A session that has lost a lock or a claim is admitted only after its client has read the Breaks,
@@ -17,6 +18,14 @@ const (
 	lockBroken = 0
 	// firstOwnerID separates the users in schema.PrefixBroken from the cfs.OwnerClaimIDs.
 	firstOwnerID = math.MaxUint32 + 1
+
+	// No cfs.OwnerClaimID is as small as these, which also last for one absence (cfs.LevelSafeguards).
+
+	// firstRetakenID plus a user is for a name of that user's that was created again after the client
+	// had returned. The user is fenced even if the session has been admitted.
+	firstRetakenID = firstOwnerID
+	// heardID has, as its index, the last one that the client had heard of before its absence.
+	heardID = firstRetakenID + 1<<32
 )
 
 // fenceID returns the claim ID of the schema.TouchedKey that fences a file, given its
@@ -67,7 +76,10 @@ func ReadBreaks(r Reader, q BreaksQuery) (Breaks, error) {
 		case row.ID < firstOwnerID && row.Index > heard:
 			b.Users = append(b.Users, cfs.User(row.ID))
 			attributed = attributed || row.Index == record.ClaimBroken
-		case row.ID >= firstOwnerID && row.Index > max(record.Since, q.Fenced):
+		case row.ID < firstOwnerID, row.ID == heardID, row.Index <= max(record.Since, q.Fenced):
+		case row.ID < heardID:
+			b.Users = append(b.Users, cfs.User(row.ID-firstRetakenID))
+		default:
 			b.Claims = append(b.Claims, row.ID)
 		}
 		rows++
@@ -87,8 +99,58 @@ func ReadBreaks(r Reader, q BreaksQuery) (Breaks, error) {
 	return b, t.Err()
 }
 
-// noteBroken records that the command takes something from a session. id is a cfs.User or a
-// cfs.OwnerClaimID.
+// brokenAt returns the index of a session's row under schema.PrefixBroken, or 0.
+func (a absenceTable) brokenAt(session cfs.SessionID, id uint64) uint64 {
+	key := schema.BrokenKey(session, id)
+	row, _ := txn.Load(&a.View, key, func(val []byte) (schema.Broken, bool) { return schema.DecodeBroken(key, val) })
+	return row.Index
+}
+
+// noteReturn keeps the index that a returning client has heard of. Its later requests have newer
+// ones.
+func (a absenceTable) noteReturn(asked ops.Replay) {
+	if a.features().safeguards && a.brokenAt(asked.Session, heardID) == 0 {
+		a.Put(schema.BrokenKey(asked.Session, heardID), a.Encode().Broken(max(asked.LogIndex, 1)))
+	}
+}
+
+// retakeClaim breaks the claim on a name that was removed at a log index, and is created again now.
+func (a absenceTable) retakeClaim(by schema.Claimant, removedAt uint64) {
+	r, heard := a.absence(by.Session), a.brokenAt(by.Session, heardID)
+	if hasReturned := r.Since != 0 && heard != 0; !hasReturned {
+		a.breakClaim(by, removedAt)
+		return
+	}
+	// The client may have read its list of breaks, or be replaying already. One fence of a user is
+	// enough, or a long copy over the removed names would keep the session out.
+	id := firstRetakenID + uint64(by.User)
+	if removedAt <= heard || a.brokenAt(by.Session, id) > r.Absence {
+		return
+	}
+	a.noteBroken(by.Session, id)
+	a.markTouched(by.Session, r.Since, lockBroken)
+	r.Admitted = false
+	a.put(by.Session, r)
+}
+
+// lastRetaken returns the log index at which retakeClaim has last withdrawn an admission, or 0.
+func (a absenceTable) lastRetaken(session cfs.SessionID) (index uint64) {
+	if !a.features().safeguards {
+		return 0
+	}
+	a.Scan(schema.BrokenKey(session, firstRetakenID), schema.BrokenKey(session, heardID), func(k, v []byte) bool {
+		row, ok := schema.DecodeBroken(k, v)
+		if !ok {
+			a.Corrupt(k)
+		}
+		index = max(index, row.Index)
+		return ok
+	})
+	return index
+}
+
+// noteBroken records that the command takes something from a session. id is a cfs.OwnerClaimID, or
+// stands for a retaken name.
 func (a absenceTable) noteBroken(session cfs.SessionID, id uint64) {
 	a.Put(schema.BrokenKey(session, id), a.Encode().Broken(a.Index))
 }
@@ -123,6 +185,7 @@ func (a absenceTable) applyFenceStep(asked ops.Replay, r Replay, suspended bool)
 	case suspended || r.Absence == 0:
 		return cfs.Busy
 	case asked.Step == cfs.ReplayFence:
+		a.noteReturn(asked)
 		for id := range asked.Claims.All() {
 			if a.touched(asked.Session, r.Since, id) {
 				a.markTouched(asked.Session, r.Since, fenceID(id))
@@ -133,7 +196,7 @@ func (a absenceTable) applyFenceStep(asked ops.Replay, r Replay, suspended bool)
 		return cfs.Busy
 	// Committed claims no longer count. The client is in contact, and an "rm -r" of its files would
 	// otherwise keep it out for as long as that runs.
-	case a.touchedAny(asked.Session, r.Since, asked.Claims):
+	case a.touchedAny(asked.Session, r.Since, asked.Claims), a.lastRetaken(asked.Session) > asked.LogIndex:
 		return cfs.Conflict
 	}
 	a.Delete(schema.TouchedKey(asked.Session, r.Since, lockBroken))
@@ -151,6 +214,8 @@ func (a absenceTable) clearBroken(id cfs.SessionID) bool {
 	from := uint64(0)
 	if _, open := a.Get(schema.SessionKey(id)); open {
 		from = firstOwnerID
+	} else if !(removedClaims{a}).clear(id) {
+		return false
 	}
 	return a.deleteRange(schema.BrokenKey(id, from), schema.BrokenKey(id+1, 0))
 }

@@ -57,7 +57,9 @@ func (mg *merger) detach(n *schema.Inode) (*schema.Inode, cfs.Kind) {
 		return nil, k
 	}
 	entry, _ := txn.Load(&mg.View, schema.DirentKey(op.Dir, op.Name), schema.DecodeDirent)
-	if mg.deleteEntry(from, op.Name, entry.Claimant); n.IsDir() {
+	// A lock file excludes no other site, so a move there counts as no more than a removal.
+	mg.deleteEntry(from, op.Name, entryRemoved, entry.Claimant)
+	if n.IsDir() {
 		from.Nlink--
 	}
 	mg.touch(from)

@@ -255,7 +255,7 @@ func (t *tx) unlink(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if n.IsDir() {
 		return cfs.IsDir
 	}
-	t.deleteEntry(dir, op.Name, n.Claimant)
+	t.deleteEntry(dir, op.Name, entryRemoved, n.Claimant)
 	t.buryLink(n, op.Dir, op.Name)
 	t.changedDir(dir, res)
 	t.dropLink(n, op)
@@ -327,7 +327,8 @@ func (t *tx) rmdir(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	case ops.IsPruneDir(op) && t.Level() >= cfs.LevelObjects && (n.Ino != op.Ino || t.AnyKey(schema.XattrKey(n.Ino, "user."))):
 		return cfs.Conflict
 	}
-	t.deleteEntry(dir, op.Name, n.Claimant)
+	removedClaims{t.absences}.noteDirectoryGone(n, dir.Ino, op.Name)
+	t.deleteEntry(dir, op.Name, entryRemoved, n.Claimant)
 	t.buryLink(n, op.Dir, op.Name)
 	dir.Nlink--
 	t.changedDir(dir, res)
@@ -465,7 +466,10 @@ func (t *tx) replace(op *cfs.Op, mv move) cfs.Kind {
 		mv.to.Nlink++
 		mv.src.Parent = mv.to.Ino
 	}
-	t.deleteEntry(mv.from, op.Name, mv.src.Claimant)
+	if mv.dst != nil && mv.dst.IsDir() {
+		removedClaims{t.absences}.noteDirectoryGone(mv.dst, mv.to.Ino, op.NewName)
+	}
+	t.deleteEntry(mv.from, op.Name, entryRenamedAway, mv.src.Claimant)
 	t.replaceEntry(mv.to, op.NewName, mv.dst, mv.src, t.claimantOf(op))
 	t.moveLink(mv.src, op.Dir, op.Name, op.NewDir, op.NewName)
 	t.moved(mv.src, mv.from.Volume, mv.to)

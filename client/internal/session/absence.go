@@ -119,6 +119,10 @@ func (m *Manager) fence(s *Session, b *wirepb.Breaks) {
 	} else {
 		a.givenUp = true
 	}
+	if a.replayed { // The commands that this fence has failed must be below the low-water mark too.
+		a.replayed = false
+		go m.Replayed(s, a.id.Load())
+	}
 	m.Leases.HeartbeatNow()
 }
 

@@ -225,6 +225,22 @@ func (c *checker) absences() {
 			c.fault("broken claim %x is invalid, or belongs to no session", k)
 		}
 	})
+	var queues uint64
+	c.each(schema.PrefixRemoved, func(k, v []byte) {
+		if !schema.Valid(k, v) {
+			c.fault("removed claim %x is invalid", k)
+			return
+		}
+		id, isQueue := schema.SessionOfRemoval(k)
+		if isQueue {
+			queues++
+		}
+		hasSession := c.sessions[id] != nil || c.has(schema.EndedKey(id))
+		if !hasSession || !c.has(schema.RemovalQueueKey(id)) {
+			c.fault("removed claim %x belongs to no session's queue", k)
+		}
+	})
+	c.counter(schema.RemovalQueues, queues)
 }
 
 // acl checks that an ACL is canonical and matches its inode.

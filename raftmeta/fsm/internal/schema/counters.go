@@ -34,6 +34,8 @@ const (
 	Absences = "absences" // sessions that have one
 	// Watermark is the log index up to which an absent session may know inodes, or 0 without one.
 	Watermark = "absence-watermark"
+	// RemovalQueues counts the sessions that have a RemovalQueue.
+	RemovalQueues = "removal-queues"
 	// ReadOnlyChanged is the log index at which ReadOnly last changed during an absence.
 	ReadOnlyChanged = "read-only-changed"
 )

@@ -9,6 +9,7 @@ import (
 
 // The first byte of each table's keys. The comments give the fields that follow.
 const (
+	PrefixRemoved      = '1' // kind, IDs: claimed names that other sessions have removed
 	PrefixCounter      = 'A' // name
 	PrefixUseGap       = 'B' // reason, directory: when reads below it last went unrecorded
 	PrefixChange       = 'C' // index, n: a journal record
@@ -122,6 +123,7 @@ var tables = [256]table{
 	PrefixCutQueue:     {cfs.LevelContainment, false, empty},
 	PrefixUseGap:       {cfs.LevelContainment, false, keyed(DecodeUseGap)},
 	PrefixService:      {cfs.LevelContainment, false, validService},
+	PrefixRemoved:      {cfs.LevelSafeguards, false, validRemoved},
 }
 
 // Known reports whether a table has the prefix.
