@@ -54,6 +54,10 @@ func (c *Client) SetLock(ctx context.Context, i cfs.Ino, l cfs.Lock, wait bool) 
 	return c.locks.Set(ctx, i, c.supportedLock(l), wait)
 }
 
+// PoolSharedLocks lets any number of owners share a lock of a whole file, at the cluster's cost for
+// one. ReclaimLock then cannot tell which owners have held it, so the front end must know that.
+func (c *Client) PoolSharedLocks() { c.locks.EnablePools() }
+
 // supportedLock clears what the cluster's feature level lacks.
 func (c *Client) supportedLock(l cfs.Lock) cfs.Lock {
 	l.Flock = l.Flock && c.maps.Current().Level >= cfs.LevelContainment

@@ -62,7 +62,7 @@ func (f *userFences) apply(b *wirepb.Breaks) bool {
 	}
 	for _, l := range broken {
 		lockedFiles[l.Ino] = true
-		if !isGateway {
+		if !isGateway && !l.IsPool() {
 			users = append(users, l.User)
 		}
 	}

@@ -23,7 +23,9 @@ func (t *Table) FindBroken(claims map[uint64]bool) (broken []Broken) {
 	for _, o := range t.owners {
 		// A request whose reply is outstanding may have been granted before the client was cut off.
 		underLease := len(o.locked) > 0 || o.file.taking && o.inFlight
-		if claims[cfs.OwnerClaimID(o.ino, o.kind, o.owner)] || underLease && claims[cfs.LockClaimID(o.ino, o.kind)] {
+		withLease := (underLease || o.pooled) && claims[cfs.LockClaimID(o.ino, o.kind)]
+		withPool := o.pooled && claims[cfs.OwnerClaimID(o.ino, o.kind, poolOwner)]
+		if claims[cfs.OwnerClaimID(o.ino, o.kind, o.owner)] || withLease || withPool {
 			broken = append(broken, Broken{o.ino, o.kind, o.owner, o.user})
 		}
 	}
@@ -43,9 +45,17 @@ func (t *Table) Break(broken []Broken) {
 		if o == nil {
 			continue
 		}
-		o.lost = o.lost || len(o.locked) > 0
-		o.locked, o.unsettled = nil, true
+		// The members of a pool get the error, and not its next request.
+		o.lost = o.lost || len(o.locked) > 0 && !b.IsPool()
+		o.locked = nil
 		t.publishLocked(o, nil)
+		hadOwnRequest := !o.pooled || o.inFlight
+		o.setPooledLocked(false)
+		if !hadOwnRequest { // The cluster has nothing of a member.
+			t.dropIfUnusedLocked(o)
+			continue
+		}
+		o.unsettled = true
 		if o.inFlight {
 			o.file.taking = false // The next request for admission must not list the broken lease again.
 		}

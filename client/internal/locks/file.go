@@ -21,6 +21,8 @@ type fileKey struct {
 type lockedFile struct {
 	fileKey
 	owners map[uint64]*lockOwner
+	// members are the owners whose locks the pool holds. They are not in owners.
+	members map[uint64]*lockOwner
 
 	lease   cfs.LockType
 	session cfs.SessionID // of the lease

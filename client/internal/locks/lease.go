@@ -39,7 +39,7 @@ func newLeases() leases {
 func (ls *leases) file(k fileKey) *lockedFile {
 	f := ls.files[k]
 	if f == nil {
-		f = &lockedFile{fileKey: k, owners: map[uint64]*lockOwner{}}
+		f = &lockedFile{fileKey: k, owners: map[uint64]*lockOwner{}, members: map[uint64]*lockOwner{}}
 		ls.files[k] = f
 	}
 	return f
@@ -51,7 +51,8 @@ func (ls *leases) settle(f *lockedFile) {
 		ls.held[f.fileKey] = f
 		return
 	}
-	if delete(ls.held, f.fileKey); len(f.owners) == 0 {
+	delete(ls.held, f.fileKey)
+	if len(f.owners)+len(f.members) == 0 {
 		delete(ls.files, f.fileKey)
 	}
 }
@@ -94,6 +95,7 @@ func (t *Table) begin(s *session.Session, o *lockOwner, op *cfs.Op) (keep, decid
 				err = cfs.E("lock", cfs.Locked, nil)
 			} else {
 				t.recordLocked(o, s, l)
+				o.setPooledLocked(false) // The lock is its own now.
 			}
 			t.mu.Unlock()
 			return false, true, err

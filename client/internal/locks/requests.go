@@ -38,6 +38,12 @@ func (t *Table) Set(ctx context.Context, i cfs.Ino, l cfs.Lock, wait bool) error
 			}
 			continue
 		}
+		if l.Kind == cfs.LockPosix {
+			// If the file has no room for another lock, the wait only goes without deadlock detection.
+			if err := t.leavePools(ctx, 0, l.Kind, l.Owner); err != nil && cfs.KindOf(err) != cfs.TooManyLocks {
+				return err
+			}
+		}
 		// The leader finds deadlocks, and wakes waiters, only among the locks that it knows.
 		if err := t.giveUp(ctx, func() []*lockedFile { return []*lockedFile{o.file} }); err != nil {
 			return err
@@ -104,6 +110,19 @@ func (t *Table) Reclaim(ctx context.Context, i cfs.Ino, l cfs.Lock) error {
 
 // Get returns a lock that conflicts with l; see client.Client.GetLock.
 func (t *Table) Get(ctx context.Context, i cfs.Ino, l cfs.Lock) (cfs.Lock, error) {
+	if l.Type == cfs.LockWrite { // The pool's lock would block its own member.
+		if err := t.leavePools(ctx, i, l.Kind, l.Owner); err != nil {
+			return cfs.Lock{}, err
+		}
+	}
+	found, err := t.find(ctx, i, l)
+	if found.Session == t.cfg.Session().ID {
+		t.namePID(i, &found)
+	}
+	return found, err
+}
+
+func (t *Table) find(ctx context.Context, i cfs.Ino, l cfs.Lock) (cfs.Lock, error) {
 	if l.Kind == cfs.LockFlock {
 		l.Start, l.End = 0, cfs.MaxLockEnd
 	}
@@ -186,6 +205,7 @@ func (t *Table) send(o *lockOwner, op cfs.Op) error {
 		if err := t.settleBroken(s, o); err != nil {
 			return err
 		}
+		t.dissolveExpiredPool(s, o.file)
 		in, locked := t.held(o)
 		switch {
 		case t.takeFlag(&o.lost):
@@ -196,7 +216,8 @@ func (t *Table) send(o *lockOwner, op cfs.Op) error {
 		case len(locked) == 0 && op.Lock.Type == cfs.LockNone:
 			return nil
 		}
-		switch err := t.request(s, o, op); {
+		switch decided, err := t.route(s, o, op); {
+		case !decided:
 		case t.isUnsettled(o): // Its locks were broken meanwhile.
 		case errors.Is(err, cfs.NoLease) && !ops.IsLockTakeover(&op):
 			// The next round returns that lease.
@@ -239,6 +260,8 @@ func (t *Table) end(s *session.Session, o *lockOwner, op *cfs.Op, res []cfs.Resu
 	// A retry can return the saved reply of a request whose lock has been broken since.
 	if !o.unsettled && (err == nil || isUnknown(err) && op.Lock.Type != cfs.LockNone) {
 		t.recordLocked(o, s, &op.Lock)
+		// After an unknown outcome, a member may have no lock of its own, and still needs the pool's.
+		o.setPooledLocked(o.pooled && err != nil)
 	} else {
 		t.publishLocked(o, o.locked)
 	}

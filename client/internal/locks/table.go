@@ -28,12 +28,14 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Table has the owners that hold or request locks. The cluster's limit on locks bounds its size.
+// Table has the owners that hold or request locks. The cluster's limit on locks bounds its size,
+// and the front end's on open files bounds the members of pools.
 type Table struct {
 	ctx     context.Context
 	cfg     Config
 	waits   chan struct{} // a semaphore for waits at the leader
 	waiters atomic.Int32  // including those without a slot
+	pools   atomic.Bool   // see EnablePools
 
 	mu       sync.Mutex
 	owners   map[lockKey]*lockOwner
@@ -59,6 +61,7 @@ type lockOwner struct {
 	session cfs.SessionID // that holds the locks
 	locked  lockedRanges
 	user    cfs.User
+	pooled  bool // it is a member of its file's pool
 	// inFlight is set between Table.begin and Table.end.
 	inFlight bool
 	// After Table.Break, lost is set until a request has reported the loss, and unsettled while the
@@ -72,6 +75,7 @@ func New(ctx context.Context, cfg Config, saved []Saved) *Table {
 	for _, l := range saved {
 		o := t.addOwnerLocked(lockKey{l.Ino, l.Kind, l.Owner})
 		o.session, o.locked, o.user, o.lost = l.Session, l.Ranges, l.User, l.Lost
+		o.setPooledLocked(l.Pooled)
 		o.file.doubtful = true // The earlier process may have had a request without an outcome.
 	}
 	return t
@@ -102,6 +106,10 @@ func (t *Table) unref(o *lockOwner) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	o.refs--
+	t.dropIfUnusedLocked(o)
+}
+
+func (t *Table) dropIfUnusedLocked(o *lockOwner) {
 	if o.refs == 0 && len(o.locked) == 0 && !o.lost {
 		delete(t.owners, o.lockKey)
 		delete(o.file.owners, o.owner)
@@ -207,13 +215,16 @@ type Saved struct {
 	Ranges  []cfs.Lock
 	User    cfs.User `json:",omitzero"`
 	Lost    bool     `json:",omitzero"`
+	// Pooled is set if the cluster has the lock under another owner. Releases up to 0.5.0 would never
+	// release that one.
+	Pooled bool `json:",omitzero"`
 }
 
 // Save returns the locks of a table that is no longer in use.
 func (t *Table) Save() (all []Saved) {
 	for _, o := range t.owners {
 		if len(o.locked) > 0 || o.lost {
-			all = append(all, Saved{o.ino, o.kind, o.owner, o.session, o.locked, o.user, o.lost})
+			all = append(all, Saved{o.ino, o.kind, o.owner, o.session, o.locked, o.user, o.lost, o.pooled})
 		}
 	}
 	return all

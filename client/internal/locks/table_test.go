@@ -2,6 +2,7 @@ package locks
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"testing"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/session"
+	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
@@ -118,6 +120,30 @@ func TestRecorderNeverHasMoreThanTheCluster(t *testing.T) {
 			if err := table.Set(t.Context(), 7, step.lock, false); err != nil || fmt.Sprint(r.calls) != step.want {
 				t.Errorf("got %v, %v; want %s", r.calls, err, step.want)
 			}
+		}
+	})
+}
+
+func TestBrokenPoolNamesEachMember(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
+		r := &recorder{sess: &session.Session{ID: 1}}
+		table := r.table(t, nil)
+		table.EnablePools()
+		lock := func(owner uint64) error {
+			ctx := loss.Process{Of: loss.Writer{User: cfs.UserOf(uint32(owner))}}.Context(t.Context())
+			return table.Set(ctx, 7, cfs.Lock{Kind: cfs.LockFlock, Type: cfs.LockRead, Owner: owner}, false)
+		}
+		if err := errors.Join(lock(1), lock(2), lock(3)); err != nil {
+			t.Fatal(err)
+		}
+		broken := table.FindBroken(map[uint64]bool{cfs.OwnerClaimID(7, cfs.LockFlock, poolOwner): true})
+		want := []Broken{{7, cfs.LockFlock, 2, cfs.UserOf(2)}, {7, cfs.LockFlock, 3, cfs.UserOf(3)}, {7, cfs.LockFlock, poolOwner, cfs.AnyUser}}
+		if !reflect.DeepEqual(broken, want) {
+			t.Errorf("got %+v", broken)
+		}
+		table.Break(broken)
+		if newcomer, member := lock(4), lock(2); newcomer != nil || cfs.KindOf(member) != cfs.NoSession || table.Holds(7, cfs.LockFlock, 3) {
+			t.Errorf("a new owner gets %v, and a member %v; the table has %+v", newcomer, member, table.Save())
 		}
 	})
 }
