@@ -80,6 +80,7 @@ func (k *caches) endWrite(h *openFile, in *gofuse.WriteIn, written int) {
 	if written > 0 {
 		n.Wrote(r.End)
 	}
+	mayBeStale := false // pages in the range were read before the client had the data
 	switch {
 	case use == writesCached:
 		n.EndCachedWrite()
@@ -88,8 +89,9 @@ func (k *caches) endWrite(h *openFile, in *gofuse.WriteIn, written int) {
 		if in.Flags&syscall.O_APPEND != 0 {
 			r.End = kernelcache.WholeFile().End // The true end may be beyond the kernel's.
 		}
-		n.WroteDirectly(r)
+		mayBeStale = n.WroteDirectly(r)
 	case h.mode == kernel.IOCached || n.HasPages():
+		mayBeStale = n.HasPages()
 		n.Bypass()
 	}
 	if h.usesPages(in.Flags) {
@@ -97,8 +99,37 @@ func (k *caches) endWrite(h *openFile, in *gofuse.WriteIn, written int) {
 	}
 	bypassed := n.Bypassed()
 	n.Unlock()
+	if mayBeStale && written > 0 {
+		k.dropOverwritten(h.ino, r)
+	}
 	if bypassed {
 		k.dropSoon(h.ino)
+	}
+}
+
+// dropOverwritten drops the pages in the range of a write that has gone past them, before its
+// reply. Older kernels drop them only before such a write, and a READ may fill them again
+// meanwhile.
+func (k *caches) dropOverwritten(i cfs.Ino, r kernelcache.Range) {
+	// A READ that the daemon is serving may have old data, and ends by itself.
+	k.awaitIO(i)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		k.tell(tellInode, k.dropPages(i, r))
+	}()
+	// One that the kernel has queued behind this WRITE gets the new data, but holds its page's lock
+	// until after the reply.
+	awaitUnlessStalled(done)
+}
+
+// awaitUnlessStalled waits until done is closed, for at most stallTimeout.
+func awaitUnlessStalled(done <-chan struct{}) {
+	stalled := time.NewTimer(stallTimeout)
+	defer stalled.Stop()
+	select {
+	case <-done:
+	case <-stalled.C:
 	}
 }
 
@@ -110,12 +141,7 @@ func (k *caches) dropRefilled(i cfs.Ino, w kernelcache.CachedWrite) {
 		defer close(done)
 		k.dropAround(i, w, w.Range)
 	}()
-	stalled := time.NewTimer(stallTimeout)
-	defer stalled.Stop()
-	select {
-	case <-done:
-	case <-stalled.C:
-	}
+	awaitUnlessStalled(done)
 }
 
 // dropAroundWrites drops the pages of a shared file whenever a cached write could hold up a recall,

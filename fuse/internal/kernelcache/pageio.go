@@ -155,13 +155,16 @@ func (n *Record) EndCachedWrite() {
 func (n *Record) Wrote(end uint64) { n.open.ceiling = max(n.open.ceiling, end) }
 
 // WroteDirectly records a write past the pages that the kernel has sent under the inode's lock. It
-// drops the pages before such a write, but not those that are read during it.
-func (n *Record) WroteDirectly(r Range) {
+// drops the pages before such a write, but not those that are read during it. WroteDirectly reports
+// whether there may be such pages.
+func (n *Record) WroteDirectly(r Range) (reread bool) {
 	f := n.open
-	if f.reads.overlaps(r) {
+	reread = f.reads.overlaps(r)
+	if reread {
 		n.Bypass()
 	}
 	f.reads.Off = max(f.reads.Off, r.End) // The same call may have further WRITEs after this one.
+	return reread
 }
 
 // Bypass records a write past the pages, during which they may have been read.
