@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/internal/healthcheck"
 	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/internal/printable"
+	"github.com/claudefs/claudefs/internal/units"
 )
 
 // checkReplicas reports the voters that are up, but that the cluster cannot count on.
@@ -56,6 +57,9 @@ func (h *Health) checkLinks(v *survey) {
 		}
 		if f.OverdueIno != 0 {
 			h.report(healthcheck.ClientSlow, "%s is holding up a recall of inode %d", client, f.OverdueIno).NextStep = stepSlowClient(f.Session)
+		}
+		if f.StoppedJobs > 0 {
+			h.report(healthcheck.ClientJobsStopped, "%s has stopped %s after a loss", client, units.Count(uint64(f.StoppedJobs), "job"))
 		}
 	}
 }

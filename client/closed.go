@@ -9,7 +9,6 @@ import (
 	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/commitqueue"
 	"github.com/claudefs/claudefs/client/internal/dirty"
-	"github.com/claudefs/claudefs/internal/loss"
 )
 
 // queueDelay is how long a change of names, or the data of a closed file, waits for others to share
@@ -101,9 +100,6 @@ func (n *inode) updateClosesLocked() {
 func (n *inode) releaseClosesLocked(lost error) {
 	var users []cfs.User
 	if lost != nil && len(n.closes) > 0 {
-		// The ledger comes first, so that a marker meets either the barrier or the entry.
-		dirs := markerDirs(n.ino, n.c.salvage.knownLink)
-		n.c.ledger.Record(loss.Incident{Inodes: []cfs.Ino{n.ino}, Data: true, Dirs: dirs, Closed: true, Writers: n.users.writers(), Cause: lost})
 		users = n.users.writingUsers()
 	}
 	for _, c := range n.closes {

@@ -120,6 +120,8 @@ func TestLostDataFailsLaterNames(t *testing.T) {
 			t.Errorf("the replaced file is %+v, or the marker exists", a)
 		}
 		wantKind(t, c.Rename(ctx, me, dir, "tmp", dir, "other", 0), cfs.NoSpace) // It reports the loss.
+		wantKind(t, c.Unlink(ctx, me, dir, "config"), cfs.IO)
+		c.ClearLosses()
 		_, err = mkfile(ctx, c, cfs.RootIno, "later")
 		must(t, err)
 		checkIn(t, c, dir, "config", []byte("content"))

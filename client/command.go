@@ -44,13 +44,11 @@ func (c *Client) doIn(ctx context.Context, s *session.Session, cred cfs.Cred, op
 	if err := cmp.Or(c.standIns.Load().Check(ops), g.Check()); err != nil {
 		return nil, false, err
 	}
-	caller, direct := loss.CallerOf(ctx), c.writeBehind.describe(ops)
-	direct.User = caller.User()
+	direct := c.writeBehind.describe(ops)
+	direct.User = loss.CallerOf(ctx).User()
+	// After this, the earlier changes have succeeded or failed. The guard runs again before the
+	// command is sent, and so sees a stop that one of them has caused.
 	leave, err := c.queue.Admit(ctx, direct)
-	// The earlier changes have now succeeded or failed, so the ledger knows whether one was lost.
-	if err == nil || cfs.KindOf(err) == cfs.IO || cfs.KindOf(err) == cfs.Superseded {
-		err = cmp.Or(err, c.checkNames(caller, ops))
-	}
 	k := &command{Command: session.Command{Guard: g}, leave: leave}
 	if err != nil {
 		k.leaveQueue()
@@ -79,7 +77,11 @@ type directGuard struct {
 
 // Check implements session.Guard.
 func (g *directGuard) Check() error {
-	return cmp.Or(g.c.checkFence(g.ctx, g.session, g.ops), g.c.fences.check(loss.CallerOf(g.ctx).User(), g.fences, g.ops))
+	return cmp.Or(
+		g.c.checkFence(g.ctx, g.session, g.ops),
+		g.c.fences.check(loss.CallerOf(g.ctx).User(), g.fences, g.ops),
+		g.c.checkStopped(g.ctx, g.ops),
+	)
 }
 
 // execute is doIn for a command that need not wait for the queue.
@@ -212,7 +214,6 @@ func (c *Client) askLeased(ctx context.Context, q *cfs.Query) (*cfs.Answer, meta
 
 // askWithLeases is askLeased without the SnapshotLease.
 func (c *Client) askWithLeases(ctx context.Context, q *cfs.Query) (*cfs.Answer, metacache.Grant, error) {
-	defer c.ledger.NoteQuery(time.Now())
 	// Wait before the grant is taken: queued operations that commit after that would void it.
 	if err := c.queue.AwaitQuery(ctx, q); err != nil {
 		return nil, metacache.Grant{}, err
@@ -232,7 +233,6 @@ func (c *Client) askWithLeases(ctx context.Context, q *cfs.Query) (*cfs.Answer, 
 
 // ask sends a query after the queued operations that it depends on; see session.Conn.Query.
 func (c *Client) ask(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
-	defer c.ledger.NoteQuery(time.Now())
 	if err := c.queue.AwaitQuery(ctx, q); err != nil {
 		return nil, err
 	}

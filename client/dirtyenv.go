@@ -17,6 +17,7 @@ func (e dirtyEnv) Free(k *dirty.Chunk) { e.n.c.free(chunkOf(k)) }
 
 // Salvage implements dirty.Env.
 func (e dirtyEnv) Salvage(k *dirty.Chunk, cause error) {
+	e.n.contentAtRisk = true
 	if n := e.n; !n.gone && !n.c.meansDeleted(cause) {
 		n.c.salvage.add(n.ino, k.Off(), k.Data(), cause)
 	}

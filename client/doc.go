@@ -101,7 +101,11 @@
 //
 // Every handle of a file that has lost a lock fails writes with EIO until it is closed, and the
 // owner's next request fails once. Data that was stored through a mapping before a fence or in an
-// earlier session is not written either; see [Origin]. Package loss decides which later calls fail.
+// earlier session is not written either; see [Origin].
+//
+// On a mount, a job that has lost a change can make no further one; see package loss. With
+// [Config.WriteBehind], neither can a program that uses the client as a library, until it calls
+// [Client.ClearLosses].
 //
 // # Context values
 //

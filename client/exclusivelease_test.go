@@ -10,7 +10,6 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
@@ -291,8 +290,8 @@ func testSplitCommitOfUnlinkedFileIsNotAnError(t *testing.T) {
 	}
 	must(t, c.Unlink(ctx, me, cfs.RootIno, "f"))
 	must(t, c.SyncAll(ctx))
-	if err := c.Losses().Check(loss.CallerOf(ctx), loss.SyncFS, 0); err != nil {
-		t.Errorf("a loss is recorded, which would fail the writer's next create: %v", err)
+	if entries := c.Losses().Entries(); len(entries) > 0 {
+		t.Errorf("a loss is recorded, which would stop the writer: %+v", entries)
 	}
 }
 

@@ -40,6 +40,11 @@ func (c *Client) handle(n *inode, flags int) *File {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	f := &File{c: c, n: n, flags: flags, opened: time.Now(), before: n.errs.count, synced: n.errs.sample()}
+	if c.ledger.CheckFile(n.ino) != nil {
+		// The mount fails its fsync for as long as the loss lasts. An inherited error would outlast a
+		// truncation through this handle.
+		f.synced = n.errs.count
+	}
 	if f.writes() {
 		n.writers++
 		n.active = n.active || !opensPassively(flags)
@@ -51,6 +56,11 @@ func (c *Client) handle(n *inode, flags int) *File {
 func (c *Client) Open(ctx context.Context, i cfs.Ino, flags int) (*File, error) {
 	if (i.IsSnapshot() || c.readOnly() && !isDeferred(ctx)) && (flags&unix.O_ACCMODE != unix.O_RDONLY || flags&unix.O_TRUNC != 0) {
 		return nil, cfs.E("open", cfs.ReadOnly, nil)
+	}
+	if flags&unix.O_ACCMODE != unix.O_RDONLY {
+		if err := c.checkCaller(ctx); err != nil {
+			return nil, err
+		}
 	}
 	if flags&unix.O_ACCMODE != unix.O_RDONLY && !opensPassively(flags) && !isDeferred(ctx) {
 		c.fileLeases.want(ctx, i)

@@ -91,7 +91,8 @@ func TestPooledLocksMatchAModel(t *testing.T) {
 				for half := part.first; half <= part.last && !blocked; half++ {
 					held[who][half] = typ
 				}
-				time.Sleep(time.Duration(rng.IntN(2)) * 300 * time.Millisecond) // Leases come back after a second.
+				// Leases come back after a second.
+				time.Sleep(time.Duration(rng.IntN(2)) * 300 * time.Millisecond)
 			}
 		})
 	}

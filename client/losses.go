@@ -1,8 +1,8 @@
 package client
 
 import (
-	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -10,9 +10,23 @@ import (
 	"github.com/claudefs/claudefs/internal/ops"
 )
 
+// lossPolicy returns whom a loss stops, unless a mount names its callers.
+func (cfg *Config) lossPolicy() loss.Policy {
+	if cfg.WriteBehind {
+		return loss.StopClient
+	}
+	return loss.StopNobody
+}
+
 // Losses returns the client's ledger. A mount adds what its previous daemon has lost, and checks
 // the calls that need its knowledge of processes.
 func (c *Client) Losses() *loss.Ledger { return c.ledger }
+
+// ClearLosses lets a client with Config.WriteBehind make changes again after it has lost one. Until
+// then they fail with cfs.IO, so that a program cannot publish incomplete results.
+func (c *Client) ClearLosses() {
+	c.ledger.Clear(cfs.AnyUser, func(loss.Writer) bool { return true })
+}
 
 // NamesLost returns the error of a change to an inode's name or entries that was lost since a time,
 // even if it has been reported. An fsync of a descriptor that was open then must fail. After very
@@ -21,87 +35,66 @@ func (c *Client) NamesLost(i cfs.Ino, since time.Time) error {
 	return c.ledger.NamesLost(cfs.AnyUser, i, since)
 }
 
-// lossReported marks a file's write-back error as reported, if the ledger has just done that. The
-// job's next attempt would otherwise fail for the same loss.
-func (c *Client) lossReported(i cfs.Ino, lostAt time.Time) {
+// lossSettled marks an inode's write-back error as reported, because its loss has been cleared or
+// its content replaced. The next rename or fsync would otherwise still fail for it. The handles
+// that were open during the loss keep their errors.
+func (c *Client) lossSettled(i cfs.Ino) {
 	n := c.inodes.find(i)
 	if n == nil {
 		return
 	}
 	n.mu.Lock()
-	if n.hasLossLocked() && !n.errs.lost.at.After(lostAt) {
-		n.errs.reported = true
-	}
+	n.errs.reported = n.errs.reported || n.errs.lost.err != nil
 	n.mu.Unlock()
 	c.inodes.settle(n)
 }
 
-// checkNames returns an error if a command's change of names would follow a loss that the caller's
-// job does not know of.
-func (c *core) checkNames(caller loss.Caller, command []cfs.Op) (err error) {
-	for i := range command {
-		op := &command[i]
-		if dir := ops.DirOfNewName(op); dir != 0 {
-			err = cmp.Or(err, c.ledger.Check(caller, loss.NewName, dir))
-		} else if op.Kind == cfs.OpUnlink || op.Kind == cfs.OpRmdir {
-			err = cmp.Or(err, c.ledger.Check(caller, loss.RemoveName, op.Dir))
-		}
+// checkStopped returns an error if a command has a change that the caller's job may not make,
+// because it has lost an earlier one.
+func (c *core) checkStopped(ctx context.Context, command []cfs.Op) error {
+	if c.ledger.Version() == 0 || !slices.ContainsFunc(command, stopsWithJob) {
+		return nil
 	}
-	return err
+	return c.checkCaller(ctx)
+}
+
+// checkCaller returns an error if the caller's job is stopped.
+func (c *core) checkCaller(ctx context.Context) error {
+	// A front end writes deferred data back during any request, and that data may be another job's.
+	if c.ledger.Version() == 0 || isDeferred(ctx) {
+		return nil
+	}
+	return c.ledger.Check(loss.CallerOf(ctx))
+}
+
+// stopsWithJob reports whether a stopped job may not send an operation. It may still write through
+// its open descriptors, record its reads, and lock and unlock.
+func stopsWithJob(op cfs.Op) bool {
+	switch op.Kind {
+	case cfs.OpSetAttr:
+		return op.Mask != cfs.SetRelatime
+	case cfs.OpSetXattr, cfs.OpRemoveXattr:
+		return true
+	}
+	return ops.Names(&op) != ops.KeepsNames
 }
 
 // recordLostOp enters a queued operation that will never be committed into the ledger.
 func (wb *writeBehind) recordLostOp(p *queuedOp, cause error) {
-	in := loss.Incident{Writers: []loss.Writer{p.by.Writer}, Cause: cause}
-	in.Inodes = append(in.Inodes, p.Inodes...)
+	in := loss.Incident{Kind: loss.Names, Inodes: slices.Clone(p.Inodes), Writers: []loss.Writer{p.by.Writer}, Cause: cause}
 	if p.Renamed != 0 {
 		in.Inodes = append(in.Inodes, p.Renamed)
-	}
-	if dir := ops.DirOfNewName(&p.Ops[0]); dir != 0 && !p.createsUnfinishedFile() {
-		in.Dirs, in.Closed = markerDirsFrom(dir, wb.salvage.knownLink), true
 	}
 	wb.ledger.Record(in)
 }
 
-// createsUnfinishedFile reports whether the operation creates a file that is no result yet, or no
-// longer: it is still open, so that its descriptor reports the loss, or it has been deleted again.
-func (p *queuedOp) createsUnfinishedFile() bool {
-	if p.Ops[0].Kind != cfs.OpCreate {
-		return false
+// recordLostChangeLocked enters the loss of a file's data or attributes into the ledger.
+func (n *inode) recordLostChangeLocked(kind loss.Kind, cause error) {
+	writers := n.users.writers()
+	// The failed create of a directory gets here too, although it has no changes of its own. An
+	// incident without writers would stop every process on the machine.
+	hasUnknownWriter := n.writers > 0 || len(n.closes) > 0
+	if len(writers) > 0 || hasUnknownWriter {
+		n.c.ledger.Record(loss.Incident{Kind: kind, Inodes: []cfs.Ino{n.ino}, Writers: writers, Cause: cause})
 	}
-	n := p.effects[1].n
-	return n != nil && (n.isOpen() || n.isGone())
-}
-
-// markerDirs returns the directories in which a new name could mark an inode as complete.
-func markerDirs(i cfs.Ino, link func(cfs.Ino) (cfs.Link, bool)) []cfs.Ino {
-	if i == cfs.RootIno {
-		return nil
-	}
-	l, ok := link(i)
-	if !ok {
-		return nil
-	}
-	return markerDirsFrom(l.Dir, link)
-}
-
-// markerDirsFrom returns the directory of a loss, and then those above it. The root, which all jobs
-// share, counts only for its own entries.
-func markerDirsFrom(dir cfs.Ino, link func(cfs.Ino) (cfs.Link, bool)) []cfs.Ino {
-	dirs := []cfs.Ino{dir}
-	for dir != cfs.RootIno && len(dirs) < maxPathDepth {
-		l, ok := link(dir)
-		if !ok || l.Dir == cfs.RootIno {
-			break
-		}
-		dir = l.Dir
-		dirs = append(dirs, dir)
-	}
-	return dirs
-}
-
-// MarkerDirs returns the directories in which a new name could mark an inode as complete, as far as
-// they are known. It is for a process that reports the losses of its predecessor.
-func (c *Client) MarkerDirs(ctx context.Context, i cfs.Ino) []cfs.Ino {
-	return markerDirs(i, func(i cfs.Ino) (cfs.Link, bool) { return c.firstLink(ctx, i) })
 }

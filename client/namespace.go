@@ -114,6 +114,9 @@ func (c *Client) overlay(ctx context.Context, a cfs.Attr, before *inode) (cfs.At
 // kernel has checked the permissions.
 func (c *Client) SetAttr(ctx context.Context, cred cfs.Cred, i cfs.Ino, mask cfs.SetMask, a cfs.Attr) (cfs.Attr, error) {
 	op := cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: mask, Attr: a}
+	if err := c.checkCaller(ctx); err != nil {
+		return cfs.Attr{}, err
+	}
 	if mask&(cfs.SetAtime|cfs.SetAtimeNow) != 0 {
 		c.local.accesses.forget(i)
 	}
@@ -360,7 +363,6 @@ func (c *Client) RenameIf(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name 
 func (c *Client) rename(ctx context.Context, cred cfs.Cred, op cfs.Op) error {
 	n, err := c.prepareRename(ctx, &op)
 	if err != nil {
-		_ = c.ledger.Check(loss.CallerOf(ctx), loss.NewName, op.Dir) // The job has its error.
 		return err
 	}
 	if ok, err := c.writeBehind.rename(ctx, cred, op); ok || err != nil {

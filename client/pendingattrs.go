@@ -32,6 +32,7 @@ func (n *inode) deferAttrs(by loss.Writer, mask cfs.SetMask, a *cfs.Attr, alloca
 	now := time.Now()
 	n.dirty.Defer(change, &n.attr, n.overlayLocked().Mode, now)
 	n.changedByLocked(by)
+	n.contentAtRisk = n.contentAtRisk || mask&cfs.SetSize != 0
 	if n.state.Use(now); n.writers == 0 {
 		n.markClosedLocked()
 	}

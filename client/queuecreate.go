@@ -7,7 +7,6 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/client/internal/session"
-	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -40,8 +39,8 @@ func (wb *writeBehind) create(ctx context.Context, cred cfs.Cred, op cfs.Op) (a 
 	if wb.hasQuotas() && d.admitGrowth(ctx, d.ownersOf(&op), 1) != nil {
 		return a, false, nil // The leader decides.
 	}
-	by, ok, err := wb.awaitTurn(ctx, cred, ops.DirOfNewName(&op))
-	if !ok {
+	by, err := wb.awaitTurn(ctx, cred)
+	if err != nil {
 		return a, false, err
 	}
 	if err := wb.inos.wait(ctx); err != nil {

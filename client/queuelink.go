@@ -24,8 +24,8 @@ func (wb *writeBehind) link(ctx context.Context, cred cfs.Cred, op cfs.Op) (a cf
 	if n == nil || !n.holdsLease() || n.isDirectory() || !inOneVolume(ctx, d, n) {
 		return a, false, nil
 	}
-	by, ok, err := wb.awaitTurn(ctx, cred, op.Dir)
-	if !ok {
+	by, err := wb.awaitTurn(ctx, cred)
+	if err != nil {
 		return a, false, err
 	}
 	wb.mu.Lock()

@@ -19,8 +19,8 @@ func (wb *writeBehind) remove(ctx context.Context, cred cfs.Cred, kind cfs.OpKin
 		return false, nil
 	}
 	wb.wantVictim(ctx, i)
-	by, ok, err := wb.awaitTurn(ctx, cred, 0)
-	if !ok {
+	by, err := wb.awaitTurn(ctx, cred)
+	if err != nil {
 		return false, err
 	}
 	wb.mu.Lock()

@@ -28,8 +28,8 @@ func (wb *writeBehind) rename(ctx context.Context, cred cfs.Cred, op cfs.Op) (ok
 	if j != 0 {
 		wb.wantVictim(ctx, j)
 	}
-	by, ok, err := wb.awaitTurn(ctx, cred, op.NewDir)
-	if !ok {
+	by, err := wb.awaitTurn(ctx, cred)
+	if err != nil {
 		return false, err
 	}
 	op.AtNS = a.CtimeNS

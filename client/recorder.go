@@ -7,7 +7,10 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/coherence"
+	"github.com/claudefs/claudefs/client/internal/commitqueue"
+	"github.com/claudefs/claudefs/client/internal/dirty"
 	"github.com/claudefs/claudefs/internal/loss"
+	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -24,6 +27,9 @@ const (
 	PendingUnsynced
 	// PendingOrdered is set if later changes of names must not be durable without this change.
 	PendingOrdered
+	// PendingErrorOnly is set if the inode has no change, but an error that a handle may still have to
+	// report. Its loss is in the ledger already.
+	PendingErrorOnly
 )
 
 // Recorder keeps track of a client's uncommitted changes and locks, in memory that outlives the
@@ -46,6 +52,13 @@ type writerRecorder interface {
 	// AddPendingBy is AddPending with a writer. If p is 0, the record only names a writer of the
 	// inode.
 	AddPendingBy(i cfs.Ino, p Pending, w loss.Writer) uint32
+}
+
+// commandRecorder is a Recorder that also keeps which command commits a change. If the process dies
+// before the reply, its successor can ask the cluster whether the command has taken effect.
+type commandRecorder interface {
+	// SetCommand sets the command that commits all changes of a record. If seq is 0, there is none.
+	SetCommand(id uint32, session cfs.SessionID, seq uint64)
 }
 
 // RecordTo passes the current and all later state to r. It may be called once, while no other call
@@ -108,6 +121,9 @@ type inodeRecord struct {
 	pending Pending
 	// unsynced is set from when the file is created or empty until it is synced.
 	unsynced bool
+	// sent is set while the record names a command, which commits the changes up to sentUpTo.
+	sent     bool
+	sentUpTo dirty.Mark
 }
 
 // recordLocked brings the inode's record up to date, including a change that is about to be made.
@@ -118,6 +134,10 @@ func (n *inode) recordLocked(next Pending) bool {
 		return true
 	}
 	r, p := &n.record, n.pendingLocked(next)
+	if hasLaterChange := next != 0 || n.dirty.Mark() != r.sentUpTo; r.sent && hasLaterChange {
+		n.c.recording.setCommand(r.id, 0, 0)
+		r.sent = false
+	}
 	switch {
 	case p == r.pending:
 	case r.id != 0:
@@ -153,10 +173,13 @@ func (n *inode) pendingLocked(p Pending) Pending {
 		p |= PendingOrdered
 	}
 	if n.errs.count > 0 { // Some handle may not have reported it yet.
+		if p == 0 {
+			p = PendingErrorOnly
+		}
 		p |= PendingChange | PendingData
 	}
 	if n.gone { // Its data is discarded, but its removal may still be lost.
-		p |= r.pending
+		p |= r.pending &^ PendingErrorOnly
 	}
 	return p
 }
@@ -176,7 +199,59 @@ func (n *inode) isRecorded() bool {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.record.id != 0 || n.recordLocked(0)
+	// A record that names a command does not cover a write that has come since.
+	isCurrent := n.record.id != 0 && !n.record.sent
+	return isCurrent || n.recordLocked(0)
+}
+
+// recordSent records that a commit is about to be sent as a command.
+func (w *commit) recordSent(k *cfs.Command) {
+	n := w.n
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	// A record with an error also stands for the handles that have yet to report it.
+	if all := n.dirty.Mark(); n.record.id != 0 && n.errs.count == 0 && n.dirty.Completes(all) {
+		n.c.recording.setCommand(n.record.id, k.Session, k.Seq)
+		n.record.sent, n.record.sentUpTo = true, all
+	}
+}
+
+// batchSent records that the entries of a batch are about to be sent as a command.
+func (r *recording) batchSent(b *commitqueue.Batch, k *cfs.Command) {
+	if r.recorder.Load() == nil {
+		return
+	}
+	for _, e := range b.Entries {
+		switch v := e.Value.(type) {
+		case *commit:
+			v.recordSent(k)
+		case *queuedOp:
+			for _, id := range v.records {
+				r.setCommand(id, k.Session, k.Seq)
+			}
+		}
+	}
+}
+
+// setCommand passes a record's command to the Recorder, unless id is 0.
+func (r *recording) setCommand(id uint32, session cfs.SessionID, seq uint64) {
+	if rec, ok := (*r.recorder.Load()).(commandRecorder); ok && id != 0 {
+		rec.SetCommand(id, session, seq)
+	}
+}
+
+// TookEffect reports whether a command of a client that had the same certificate and has died is
+// known to have succeeded. If it had not arrived yet, it never will.
+func (c *Client) TookEffect(ctx context.Context, id cfs.SessionID, seq uint64) bool {
+	// The cluster answers a repeated sequence number with the saved reply. Otherwise this empty
+	// command takes the number, and has no results.
+	var reply wirepb.Reply
+	_, err := c.conn.Call(ctx, wire.OpCommand, wire.CommandToPB(&cfs.Command{Session: id, Seq: seq}), &reply)
+	if err != nil {
+		return false
+	}
+	saved, err := wire.ReplyFromPB(&reply)
+	return err == nil && saved.Kind == cfs.KindOK && len(saved.Results) > 0
 }
 
 // setUnsynced records that the file is new, or has been synced.

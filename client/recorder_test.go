@@ -25,6 +25,7 @@ type memoryRecorder struct {
 	full    bool
 	inodes  []cfs.Ino // by ID - 1
 	pending []client.Pending
+	seqs    map[uint32]uint64 // by ID
 }
 
 func (r *memoryRecorder) AddPending(i cfs.Ino, p client.Pending) uint32 {
@@ -41,6 +42,27 @@ func (r *memoryRecorder) SetPending(id uint32, p client.Pending) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.pending[id-1] = p
+}
+
+func (r *memoryRecorder) SetCommand(id uint32, _ cfs.SessionID, seq uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.seqs == nil {
+		r.seqs = map[uint32]uint64{}
+	}
+	r.seqs[id] = seq
+}
+
+// command returns the highest sequence number that a current record names.
+func (r *memoryRecorder) command() (highest uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for id, seq := range r.seqs {
+		if r.pending[id-1] != 0 {
+			highest = max(highest, seq)
+		}
+	}
+	return highest
 }
 
 func (*memoryRecorder) SetLocks(cfs.Ino, cfs.LockKind, uint64, []cfs.Lock) {}
@@ -111,7 +133,7 @@ func TestRecorderKeepsWriteBackErrors(t *testing.T) {
 		write(t, f, []byte("lost"), 0)
 		cl.expire(c.Session())
 		wantKind(t, f.Sync(t.Context()), cfs.NoSession)
-		r.want(t, "failed", pendingSet{inoOf(f): pendingData})
+		r.want(t, "failed", pendingSet{inoOf(f): pendingData | client.PendingErrorOnly})
 		must(t, f.Close(t.Context()))
 		testkit.Eventually(t, "the end of the lease", func() bool { return client.TrackedInodes(c) == 0 })
 		r.want(t, "reported and closed", nil)
@@ -135,5 +157,29 @@ func TestChangesAreCommittedIfRecorderIsFull(t *testing.T) {
 			t.Errorf("the chmod is not committed: %v", err)
 		}
 		must(t, f.Close(t.Context()))
+	})
+}
+
+func TestRecordNamesItsCommandUntilTheNextWrite(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		cl, r, ctx := newCluster(t, oneDevice), &memoryRecorder{}, t.Context()
+		c := cl.mount(t, exclusiveLeases, func(cfg *client.Config) { cfg.WriteBehind = true })
+		c.RecordTo(r)
+		f := create(t, c, "f")
+		must(t, f.Sync(ctx))
+		arrived, release := cl.holdCommand(cfs.OpWrite)
+		write(t, f, []byte("sent"), 0)
+		must(t, f.Flush(ctx))
+		<-arrived
+		seq := r.command()
+		write(t, f, []byte("later"), 4)
+		if seq == 0 || r.command() != 0 {
+			t.Errorf("the record names command %d, and %d after another write", seq, r.command())
+		}
+		release()
+		must(t, c.SyncAll(ctx))
+		if c.TookEffect(ctx, c.Session(), seq+100) {
+			t.Error("a command that was never sent has taken effect")
+		}
 	})
 }

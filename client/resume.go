@@ -46,6 +46,9 @@ func (c *Client) restore(st *savedSession) error {
 		c.writeBehind.inos.ranges = append(c.writeBehind.inos.ranges, inoRange{s, r[0], r[1]})
 	}
 	c.ledger.Load(st.ledgerEntries())
+	for _, note := range st.LossNotes {
+		c.ledger.AddNote(note)
+	}
 	c.locks = newLockTable(c, st.Locks)
 	for i := range st.Inodes {
 		c.restoreInode(&st.Inodes[i])

@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/internal/chanlock"
 	"github.com/claudefs/claudefs/internal/ctxtime"
+	"github.com/claudefs/claudefs/internal/loss"
 )
 
 const (
@@ -27,7 +28,8 @@ const (
 // salvage handles the changes that can no longer be committed. It saves their data in recovery
 // files, logs their paths, and reports them to the cluster.
 type salvage struct {
-	log *slog.Logger
+	log    *slog.Logger
+	ledger *loss.Ledger
 	// link returns a committed name of an inode.
 	link    func(context.Context, cfs.Ino) (cfs.Link, bool)
 	added   chan struct{}
@@ -53,6 +55,7 @@ type lostFile struct {
 type lostChange struct {
 	cfs.Link
 	kind  cfs.OpKind
+	by    loss.Writer
 	cause error
 }
 
@@ -78,14 +81,6 @@ func (s *salvage) nameLocked(i cfs.Ino, name cfs.Link) {
 	s.names[i] = name
 }
 
-// knownLink returns the name of an inode as of the last incident.
-func (s *salvage) knownLink(i cfs.Ino) (cfs.Link, bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	l, ok := s.names[i]
-	return l, ok
-}
-
 // add saves bytes of a file. Without any, it records that attribute changes are lost.
 func (s *salvage) add(i cfs.Ino, off uint64, data []byte, cause error) {
 	s.mu.Lock()
@@ -103,14 +98,14 @@ func (s *salvage) add(i cfs.Ino, off uint64, data []byte, cause error) {
 }
 
 // noteChange records a queued operation that will never be committed.
-func (s *salvage) noteChange(op *cfs.Op, cause error) {
+func (s *salvage) noteChange(op *cfs.Op, by loss.Writer, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	at := cfs.Link{Dir: cmp.Or(op.NewDir, op.Dir, op.Ino), Name: cmp.Or(op.NewName, op.Name)}
 	if _, known := s.names[op.Ino]; op.Kind == cfs.OpCreate && !known {
 		s.nameLocked(op.Ino, at)
 	}
-	s.changes = append(s.changes, lostChange{at, op.Kind, cause})
+	s.changes = append(s.changes, lostChange{at, op.Kind, by, cause})
 	ctxsync.Signal(s.added)
 }
 
@@ -145,6 +140,7 @@ func (s *salvage) logLosses(ctx context.Context) {
 			path += "/" + c.Name
 		}
 		s.log.Error("a directory change was lost", "path", cmp.Or(path, "/"), "op", c.kind.String(), "err", c.cause)
+		s.note(loss.Note{Path: loss.Path(cmp.Or(path, "/")), Writers: []loss.Writer{c.by}})
 		losses = append(losses, reportedLoss{path: cmp.Or(path, "/"), cause: c.cause})
 	}
 	s.report.add(losses)
@@ -158,6 +154,11 @@ func (s *salvage) logFile(i cfs.Ino, lost lostFile, path string) reportedLoss {
 		s.mu.Unlock()
 		lost.saveErr = cmp.Or(lost.saveErr, syncRecoveryFile(s.files.root, lost.savedAs))
 	}
+	note := loss.Note{Ino: i, Path: loss.Path(path)}
+	if lost.saveErr == nil {
+		note.Copy = loss.Path(lost.savedAs)
+	}
+	s.note(note)
 	switch {
 	case lost.bytes == 0:
 		log.Error("uncommitted attribute changes were lost")
@@ -168,6 +169,13 @@ func (s *salvage) logFile(i cfs.Ino, lost lostFile, path string) reportedLoss {
 		return reportedLoss{path, lost.cause, s.files.root}
 	}
 	return reportedLoss{path: path, cause: lost.cause}
+}
+
+// note lists a lost change in the ledger, if the front end can show the list.
+func (s *salvage) note(n loss.Note) {
+	if s.ledger.Policy() == loss.StopJobs {
+		s.ledger.AddNote(n)
+	}
 }
 
 // path returns an inode's path; see pathFinder.
@@ -220,6 +228,7 @@ func (n *inode) salvageDeferred(from Origin, data []byte, off uint64, err error)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.errs.lost = timedError{time.Now(), err}
+	n.recordLostChangeLocked(loss.Data, err)
 	n.c.salvage.add(n.ino, off, data, err)
 }
 

@@ -15,6 +15,9 @@ const (
 	// savedSessionVersion changes if an older reader would misread the state. Added fields do not
 	// change it.
 	savedSessionVersion = 1
+	// pooledSessionVersion is that of a state with pooled locks, which releases up to 0.5.0 must
+	// refuse.
+	pooledSessionVersion = 2
 	// maxSavedSessionBytes allows for about 2,000,000 open files.
 	maxSavedSessionBytes = 1 << 30
 	// maxSavedCounter leaves room to skip counters without an overflow.
@@ -40,6 +43,7 @@ type savedSession struct {
 	Unreleased []cfs.Ino
 	Content    []CachedContent `json:",omitempty"`
 	Losses     []savedLoss     `json:",omitempty"`
+	LossNotes  []loss.Note     `json:",omitempty"`
 	// These repeat the entries of loss.ScopeNames, which are all that releases up to 0.4.0 know.
 	LostNames      map[cfs.Ino]savedError
 	OtherLostNames savedError
@@ -52,6 +56,7 @@ type savedLoss struct {
 }
 
 func (st *savedSession) saveLedger(l *loss.Ledger) {
+	st.LossNotes, _ = l.Notes()
 	st.LostNames = map[cfs.Ino]savedError{}
 	for _, e := range l.Entries() {
 		saved := savedLoss{e, saveLoss(timedError{e.At, e.Cause})}
@@ -153,11 +158,11 @@ func decodeSavedSession(b []byte) (*savedSession, error) {
 	st := &savedSession{}
 	err := json.Unmarshal(b, st) // It decodes the version even if another field has the wrong type.
 	switch {
-	case st.Version > savedSessionVersion:
-		return nil, cfs.Errorf(op, cfs.Unsupported, "format version %d is newer than this release, which supports %d", st.Version, savedSessionVersion)
+	case st.Version > pooledSessionVersion:
+		return nil, cfs.Errorf(op, cfs.Unsupported, "format version %d is newer than this release, which supports %d", st.Version, pooledSessionVersion)
 	case err != nil:
 		return nil, cfs.E(op, cfs.Invalid, err)
-	case st.Version != savedSessionVersion || st.Session == 0 || st.BootNS < 0:
+	case st.Version < savedSessionVersion || st.Session == 0 || st.BootNS < 0:
 		return nil, cfs.Errorf(op, cfs.Invalid, "the version, the session or the time is missing")
 	case min(st.NextSeq, st.NextStripe) == 0 || max(st.NextSeq, st.NextStripe) > maxSavedCounter:
 		return nil, cfs.Errorf(op, cfs.Invalid, "a counter is out of range")

@@ -8,6 +8,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/coherence"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/locks"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
@@ -85,6 +86,9 @@ func (c *Client) saveState() *savedSession {
 		if r.sess.ID == s.ID && r.first < r.end {
 			st.Inos = append(st.Inos, [2]cfs.Ino{r.first, r.end})
 		}
+	}
+	if slices.ContainsFunc(st.Locks, func(l locks.Saved) bool { return l.Pooled }) {
+		st.Version = pooledSessionVersion
 	}
 	st.saveLedger(c.ledger)
 	for _, n := range c.inodes.all() {

@@ -77,18 +77,24 @@ func TestResumeKeepsTheLedger(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		cl, writer := newCluster(t, oneDevice), loss.Writer{User: cfs.UserOf(1001), Group: 7}
 		c := cl.mount(t, exclusiveLeases)
-		c.Losses().Record(loss.Incident{Closed: true, Writers: []loss.Writer{writer}, Cause: cfs.Superseded})
-		marker := func(job loss.Job) error {
-			ctx := loss.Process{Of: writer, ID: job}.Context(t.Context())
-			_, err := c.Create(ctx, me, cfs.RootIno, "done", cfs.ModeRegular|0o644, 0, "", false)
+		c.Losses().SetPolicy(loss.StopJobs)
+		c.Losses().Record(loss.Incident{Writers: []loss.Writer{writer}, Cause: cfs.Superseded})
+		c.Losses().AddNote(loss.Note{Path: "/lost\xff", Writers: []loss.Writer{writer}})
+		marker := func(w loss.Writer) error {
+			_, err := c.Create(loss.Process{Of: w}.Context(t.Context()), me, cfs.RootIno, "done", cfs.ModeRegular|0o644, 0, "", false)
 			return err
 		}
-		wantKind(t, marker(100), cfs.IO)
+		wantKind(t, marker(writer), cfs.IO)
 		c = cl.resume(t, suspend(t, c))
+		c.Losses().SetPolicy(loss.StopJobs)
 		c.FinishResume()
-		must(t, marker(100))
-		wantKind(t, marker(101), cfs.IO)
-		must(t, marker(101))
+		wantKind(t, marker(writer), cfs.IO)
+		must(t, marker(loss.Writer{User: writer.User, Group: 8}))
+		if notes, _ := c.Losses().Notes(); len(notes) != 1 || notes[0].Path != "/lost\xff" {
+			t.Errorf("the notes are %+v", notes)
+		}
+		c.ClearLosses()
+		must(t, marker(writer))
 	})
 }
 
@@ -197,7 +203,7 @@ func testResumeRejectsBadState(t *testing.T) {
 		old, new string
 		want     cfs.Kind
 	}{
-		{`"Version":1`, `"Version":2`, cfs.Unsupported},
+		{`"Version":1`, `"Version":3`, cfs.Unsupported},
 		{`"Cluster":"`, `"Cluster":"other`, cfs.WrongCluster},
 		{`"BootNS":`, `"BootNS":9000000000000000000,"x":`, cfs.Invalid},
 		{`"NextSeq":`, `"NextSeq":0,"x":`, cfs.Invalid},

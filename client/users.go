@@ -60,7 +60,7 @@ func (n *inode) userLocked(use fileUse) *fileUser {
 
 // changedByLocked records that a change has just been made without a handle.
 func (n *inode) changedByLocked(w loss.Writer) {
-	if w.User != cfs.AnyUser {
+	if w != (loss.Writer{}) {
 		n.userLocked(fileUse{w, true}).upTo = n.dirty.Mark()
 	}
 }

@@ -19,7 +19,7 @@ import (
 
 // writeBehind applies creates, links, removals, renames and attribute changes to exclusively leased
 // directories in memory, and queues them. Each of those methods returns false if the operation must
-// be sent directly, and an error only if its context has ended.
+// be sent directly, and an error only if its context has ended or its job is stopped.
 type writeBehind struct {
 	*core
 	inos      inoPool
@@ -128,16 +128,16 @@ func (wb *writeBehind) push(p *queuedOp, apply func() bool) bool {
 	return true
 }
 
-// awaitTurn waits until the rate limit and the queue admit one more operation, which adds a name to
-// newNameIn unless that is 0. It returns false if the operation must be sent directly, which
-// reports a loss.
-func (wb *writeBehind) awaitTurn(ctx context.Context, cred cfs.Cred, newNameIn cfs.Ino) (by author, ok bool, err error) {
+// awaitTurn waits until the rate limit and the queue admit one more operation. It fails if the
+// caller's job is stopped.
+func (wb *writeBehind) awaitTurn(ctx context.Context, cred cfs.Cred) (author, error) {
 	if err := cmp.Or(wb.pace(ctx, 1), wb.queue.AwaitRoom(ctx)); err != nil {
-		return by, false, err
+		return author{}, err
 	}
 	caller := loss.CallerOf(ctx)
-	by = author{caller.Writer(), cred, wb.ledger.Version()}
-	return by, newNameIn == 0 || !wb.ledger.RefusesName(caller, newNameIn), nil
+	// The version is read first, so that push notices a stop that this check has missed.
+	by := author{caller.Writer(), cred, wb.ledger.Version()}
+	return by, wb.ledger.Check(caller)
 }
 
 // describe returns what the queue needs to know of a direct command.
@@ -181,8 +181,8 @@ func (wb *writeBehind) setAttr(ctx context.Context, cred cfs.Cred, d *inode, mas
 	if !wb.cfg.WriteBehind || cred.Enforce || mask&^queueableAttrs != 0 || !d.isDirectory() || !d.holdsLease() {
 		return out, false, nil
 	}
-	by, ok, err := wb.awaitTurn(ctx, cred, 0)
-	if !ok {
+	by, err := wb.awaitTurn(ctx, cred)
+	if err != nil {
 		return out, false, err
 	}
 	wb.mu.Lock()
@@ -205,17 +205,22 @@ func (wb *writeBehind) setAttr(ctx context.Context, cred cfs.Cred, d *inode, mas
 	return d.overlayLocked(), true, nil
 }
 
-// SyncDir waits until the changes to a directory's entries are durable. It reports a lost one once.
+// SyncDir waits until the changes to a directory's entries are durable. It fails if the caller's
+// job is stopped. A client without Config.WriteBehind reports a lost change once.
 func (c *Client) SyncDir(ctx context.Context, dir cfs.Ino) error {
 	if err := c.queue.Await(ctx, dir); err != nil {
 		return err
 	}
 	caller := loss.CallerOf(ctx)
-	incomplete := c.ledger.Check(caller, loss.SyncTree, dir)
 	// Another user's lost change in the same directory is not this caller's error.
 	isOwn := caller.User() == cfs.AnyUser || c.ledger.NamesLost(caller.User(), dir, time.Time{}) != nil
+	var lost error
 	if n := c.inodes.find(dir); n != nil && isOwn {
-		return cmp.Or(n.takeError(), incomplete)
+		lost = n.takeError()
 	}
-	return incomplete
+	stopped := c.ledger.CheckJob(caller)
+	if stopped == nil && c.ledger.Policy() != loss.StopNobody {
+		return nil // Another job has lost the change.
+	}
+	return cmp.Or(lost, stopped)
 }

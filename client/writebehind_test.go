@@ -403,7 +403,9 @@ func testWriteBehindReportsSessionExpiry(t *testing.T) {
 	_ = g.Close(ctx) // The later writes are lost too.
 	must(t, f.Close(ctx))
 	wantKind(t, c.SyncDir(ctx, dir), cfs.NoSession)
-	must(t, c.SyncDir(ctx, dir)) // The error is reported once.
+	wantKind(t, c.SyncDir(ctx, dir), cfs.IO)
+	c.ClearLosses()
+	must(t, c.SyncDir(ctx, dir))
 	for _, i := range []cfs.Ino{dir, sub.Ino} {
 		wantKind(t, c.NamesLost(i, before), cfs.NoSession)
 		must(t, c.NamesLost(i, time.Now()))
@@ -411,6 +413,7 @@ func testWriteBehindReportsSessionExpiry(t *testing.T) {
 	must(t, c.NamesLost(cfs.RootIno, before))
 	client.OverflowLostNames(c)
 	wantKind(t, c.NamesLost(dir, before), cfs.NoSession)
+	c.ClearLosses()
 	// The new session has no lease on dir, but gets one on a new directory.
 	d, err := c.Create(ctx, me, dir, "new", cfs.ModeDir|0o755, 0, "", true)
 	must(t, err)

@@ -142,6 +142,8 @@ type backend struct {
 
 	// ledger is Client.Losses. It has the cluster's inode numbers.
 	ledger *loss.Ledger
+	// pathOf is Client.Path, and may be nil. It takes the cluster's inode numbers.
+	pathOf func(context.Context, cfs.Ino) string
 	// saveRefused is Client.SaveRefused, or nil if the files are not a client's.
 	saveRefused func(i cfs.Ino, data []byte, off uint64, cause error)
 
@@ -205,5 +207,5 @@ func (clientCopier) CopyRange(ctx context.Context, src, dst file, srcOff, dstOff
 
 func clientBackend(c *client.Client) backend {
 	return backend{namespace: c, inodes: clientInodes{c}, syncer: c, leases: c, pageRights: c, xattrs: c, copier: clientCopier{}, tmpfiles: clientInodes{c}, locker: c, explorer: c,
-		ledger: c.Losses(), saveRefused: c.SaveRefused, usageOf: c.UsageOf, newReadBatch: c.NewReadBatch}
+		ledger: c.Losses(), pathOf: c.Path, saveRefused: c.SaveRefused, usageOf: c.UsageOf, newReadBatch: c.NewReadBatch}
 }

@@ -3,13 +3,14 @@
 //
 // The handlers are in names.go, inode.go, create.go, file.go, dir.go, locks.go and mountctl.go.
 // Each starts a request (request.go) and calls the client through the interfaces of backend.go.
-// mount.go, unmount.go, handover.go and recover.go start and end a [Server]. After a crash,
-// lossguard.go fails the calls that would vouch for a lost change. The other parts are packages:
+// mount.go, unmount.go, handover.go and recover.go start and end a [Server]. lossguard.go refuses
+// the changes of jobs that have lost one. The other parts are packages:
 //
 //	internal/kernel       the /dev/fuse and io_uring transports, and notifications
 //	internal/kernelcache  the record of what the kernel caches of each inode
 //	internal/passthrough  files that the kernel reads and writes in the cache directory
 //	internal/handover     the state that a new daemon takes over, or recovers after a crash
+//	internal/procjobs     the processes and control groups that form a job
 //	internal/pageflush    the helper process that writes back mappings
 //	filecache             the cache directory itself
 //

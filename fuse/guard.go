@@ -127,7 +127,10 @@ func (s *Server) Close() error {
 	if s.kept != nil {
 		_ = s.kept.Close() // Nothing was written through it.
 	}
-	if err := s.fs.handleLog.Close(); err != nil {
+	if !s.suspended {
+		s.fs.handleLog.MarkCommitted() // Whatever is not committed still has its record.
+	}
+	if err := errors.Join(s.trail.End(s.suspended), s.fs.handleLog.Close()); err != nil {
 		s.log.Warn("cannot close the mount's recovery log", "err", err)
 	}
 	if s.suspended {

@@ -3,7 +3,6 @@ package fuse
 import (
 	"cmp"
 	"context"
-	"syscall"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -19,7 +18,7 @@ type guardedNames struct {
 func (n guardedNames) Create(
 	ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, mode, rdev uint32, target string, exclusive bool,
 ) (cfs.Attr, error) {
-	if err := n.g.checkFence(ctx, 0); err != nil {
+	if err := n.g.checkChange(ctx, 0); err != nil {
 		return cfs.Attr{}, err
 	}
 	return n.namespace.Create(ctx, cred, dir, name, mode, rdev, target, exclusive)
@@ -27,32 +26,24 @@ func (n guardedNames) Create(
 
 // Link implements namespace.
 func (n guardedNames) Link(ctx context.Context, cred cfs.Cred, ino, dir cfs.Ino, name string) (cfs.Attr, error) {
-	if err := cmp.Or(n.g.checkPublish(ctx, ino, nil), n.g.checkFence(ctx, 0)); err != nil {
+	if err := cmp.Or(n.g.checkChange(ctx, 0), n.g.checkPublish(ctx, ino)); err != nil {
 		return cfs.Attr{}, err
 	}
-	a, err := n.namespace.Link(ctx, cred, ino, dir, name)
-	if err != nil { // It may have waited for the data, and so has reported the loss.
-		err = n.g.checkPublish(ctx, ino, err)
-	}
-	return a, err
+	return n.namespace.Link(ctx, cred, ino, dir, name)
 }
 
 // Rename implements namespace.
 func (n guardedNames) Rename(
 	ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, newDir cfs.Ino, newName string, flags uint32,
 ) error {
-	err := n.checkMove(ctx, dir, name)
+	err := cmp.Or(n.g.checkChange(ctx, 0), n.checkMove(ctx, dir, name))
 	if flags&cfs.RenameExchange != 0 {
 		err = cmp.Or(err, n.checkMove(ctx, newDir, newName))
 	}
-	if err = cmp.Or(err, n.g.checkFence(ctx, 0)); err != nil {
+	if err != nil {
 		return err
 	}
-	err = n.namespace.Rename(ctx, cred, dir, name, newDir, newName, flags)
-	if errnoOf(err) == syscall.EIO { // It may have waited for the data, and so has reported the loss.
-		_ = n.checkMove(ctx, dir, name)
-	}
-	return err
+	return n.namespace.Rename(ctx, cred, dir, name, newDir, newName, flags)
 }
 
 func (n guardedNames) checkMove(ctx context.Context, dir cfs.Ino, name string) error {
@@ -63,12 +54,12 @@ func (n guardedNames) checkMove(ctx context.Context, dir cfs.Ino, name string) e
 	if err != nil {
 		return err
 	}
-	return n.g.checkPublish(ctx, a.Ino, nil)
+	return n.g.checkPublish(ctx, a.Ino)
 }
 
 // Unlink implements namespace.
 func (n guardedNames) Unlink(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) error {
-	if err := n.g.checkFence(ctx, 0); err != nil {
+	if err := n.g.checkChange(ctx, 0); err != nil {
 		return err
 	}
 	return n.namespace.Unlink(ctx, cred, dir, name)
@@ -76,7 +67,7 @@ func (n guardedNames) Unlink(ctx context.Context, cred cfs.Cred, dir cfs.Ino, na
 
 // Rmdir implements namespace.
 func (n guardedNames) Rmdir(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) error {
-	if err := n.g.checkFence(ctx, 0); err != nil {
+	if err := n.g.checkChange(ctx, 0); err != nil {
 		return err
 	}
 	return n.namespace.Rmdir(ctx, cred, dir, name)
@@ -89,7 +80,7 @@ type guardedInodes struct {
 
 // SetAttr implements inodes. Emptying a file ends its loss.
 func (n guardedInodes) SetAttr(ctx context.Context, cred cfs.Cred, ino cfs.Ino, mask cfs.SetMask, want cfs.Attr) (cfs.Attr, error) {
-	empties, err := mask&cfs.SetSize != 0 && want.Size == 0, n.g.checkFence(ctx, ino)
+	empties, err := mask&cfs.SetSize != 0 && want.Size == 0, n.g.checkChange(ctx, ino)
 	if err == nil && !empties && mask&(cfs.SetSize|cfs.SetMtime|cfs.SetMtimeNow) != 0 {
 		err = n.g.checkIncomplete(ctx, ino)
 	}
@@ -110,7 +101,7 @@ type guardedXattrs struct {
 
 // SetXattr implements xattrs.
 func (x guardedXattrs) SetXattr(ctx context.Context, cred cfs.Cred, ino cfs.Ino, name string, value []byte, flags uint32) error {
-	if err := x.g.checkFence(ctx, 0); err != nil {
+	if err := x.g.checkChange(ctx, 0); err != nil {
 		return err
 	}
 	return x.xattrs.SetXattr(ctx, cred, ino, name, value, flags)
@@ -118,7 +109,7 @@ func (x guardedXattrs) SetXattr(ctx context.Context, cred cfs.Cred, ino cfs.Ino,
 
 // RemoveXattr implements xattrs.
 func (x guardedXattrs) RemoveXattr(ctx context.Context, cred cfs.Cred, ino cfs.Ino, name string) error {
-	if err := x.g.checkFence(ctx, 0); err != nil {
+	if err := x.g.checkChange(ctx, 0); err != nil {
 		return err
 	}
 	return x.xattrs.RemoveXattr(ctx, cred, ino, name)
@@ -131,7 +122,7 @@ type guardedTmpfiles struct {
 
 // Tmpfile implements tmpfiles.
 func (t guardedTmpfiles) Tmpfile(ctx context.Context, cred cfs.Cred, dir cfs.Ino, mode uint32, exclusive bool, flags int) (file, cfs.Attr, error) {
-	if err := t.g.checkFence(ctx, 0); err != nil {
+	if err := t.g.checkChange(ctx, 0); err != nil {
 		return nil, cfs.Attr{}, err
 	}
 	return t.tmpfiles.Tmpfile(ctx, cred, dir, mode, exclusive, flags)

@@ -151,6 +151,7 @@ func Resume(ctx context.Context, cfg Config, h *Handover, commit func() error) (
 		return nil, err
 	}
 	history := s.inheritHistory(state)
+	s.openTrail(cfg)
 	d, err := kernel.Reattach(s.successorConfig(cfg), s.fs, h.Files[0], state.DevState)
 	if err != nil {
 		return nil, err
@@ -206,7 +207,7 @@ func (s *Server) continueWith(cfg Config, d *kernel.Dev, m *handover.Mount, hist
 	s.fs.caches.inherit(content)
 	cfg.Client.FinishResume()
 	s.transport = d
-	s.makeRecoverable(cfg)
+	s.startLog(cfg)
 	releasePins()
 	s.start(true)
 	// The leases may have ended during the pause, and then no recall would drop the pages.

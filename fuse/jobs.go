@@ -1,13 +1,9 @@
 package fuse
 
 import (
-	"bytes"
-	"strconv"
+	"hash/crc32"
 	"sync"
 	"time"
-
-	"github.com/prometheus/procfs"
-	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/fusehost"
@@ -16,8 +12,6 @@ import (
 )
 
 const (
-	// maxAncestors bounds the search for a job.
-	maxAncestors = 256
 	// maxCachedThreads and threadCacheTTL bound the caches of threads. A thread ID is not reused so
 	// soon.
 	maxCachedThreads = 4096
@@ -33,119 +27,100 @@ func (r *request) caller() *requestCaller { return (*requestCaller)(r) }
 func (c *requestCaller) User() cfs.User {
 	// With an ID map, the kernel names only the callers that create an inode. It sends a release and a
 	// write-back on behalf of no user, with the ID 0.
-	if c.fs.idmap || c.op == opRelease || c.origin.Deferred {
+	if c.fs.idmap || c.isOnBehalfOfNobody() {
 		return cfs.AnyUser
 	}
 	return cfs.UserOf(c.cred.UID)
 }
 
+func (c *requestCaller) isOnBehalfOfNobody() bool { return c.op == opRelease || c.origin.Deferred }
+
 // Writer implements loss.Caller.
-func (c *requestCaller) Writer() loss.Writer {
-	w := loss.Writer{User: c.User()}
-	if w.User != cfs.AnyUser && c.pid != 0 {
-		w.Group = c.fs.jobs.callerOf(c.pid, c.start).group
+func (c *requestCaller) Writer() (w loss.Writer) {
+	if c.pid != 0 && !c.isOnBehalfOfNobody() {
+		w = c.fs.jobs.callerOf(c.pid, c.start).writer(&c.fs.jobs)
 	}
+	w.User = c.User()
 	return w
 }
 
-// Job implements loss.Caller.
-func (c *requestCaller) Job(ticks uint64) loss.Job {
-	return loss.Job(c.fs.jobs.roots.get(threadKey{c.pid, ticks}, func() uint32 { return uint32(c.fs.jobs.source.Job(c.pid, ticks)) }))
+// Origin implements loss.Caller.
+func (c *requestCaller) Origin(ticks uint64) loss.Origin {
+	return c.fs.jobs.originOf(c.pid, c.User(), ticks)
 }
 
-// jobCache has the control groups and the jobs of the threads that have just made requests.
+// Exempt implements loss.Caller.
+func (c *requestCaller) Exempt() bool { return !stopsWithJob[c.op] || c.origin.Deferred || c.readsOnly }
+
+// jobCache has the control groups and the origins of the threads that have just made requests.
 type jobCache struct {
 	source   fusehost.Jobs
 	counters *top.Jobs // nil without a client
 	patterns top.JobPatterns
 	callers  callerCache
-	roots    threadCache
+	origins  originCache
 }
 
-// threadCache remembers a fact about threads for a moment. The zero value is empty.
-type threadCache struct {
-	mu    sync.Mutex
-	since time.Time
-	facts map[threadKey]uint32
+// identify returns a thread as a writer without a user, given its control groups.
+func (c *jobCache) identify(tid uint32, groups string) loss.Writer {
+	g := c.patterns.JobGroup(groups)
+	// The kernel's threads are in the root group, so no other caller pays for the second test.
+	isKernels := g.IsRoot() && c.source.IsKernelThread(tid)
+	if groups == "" || isKernels {
+		return loss.Writer{}
+	}
+	// A successor compares the values, so the hash must not change.
+	return loss.Writer{Group: max(crc32.ChecksumIEEE([]byte(groups)), 1), Instance: c.source.Instance(g)}
 }
 
-type threadKey struct {
+// originOf returns the origin of a thread that acts as a user.
+func (c *jobCache) originOf(tid uint32, u cfs.User, ticks uint64) loss.Origin {
+	return c.origins.get(originKey{tid, u, ticks}, func() loss.Origin {
+		a := c.source.Ancestor(tid, ticks)
+		if a.PID == 0 {
+			return loss.Origin{}
+		}
+		o := loss.Origin{Writer: c.identify(a.PID, string(c.source.ControlGroups(a.PID))), Adopted: a.Adopted}
+		if o.Group == 0 { // It has exited since it was found, so the thread is an orphan now.
+			o = loss.Origin{Writer: c.identify(tid, string(c.source.ControlGroups(tid))), Adopted: true}
+			a.SameUser = true
+		}
+		o.User = cfs.UserOf(a.UID)
+		if a.SameUser {
+			o.User = u
+		}
+		return o
+	})
+}
+
+// originCache remembers the origins of threads for a moment. The zero value is empty.
+type originCache struct {
+	mu      sync.Mutex
+	since   time.Time
+	origins map[originKey]loss.Origin
+}
+
+type originKey struct {
 	tid   uint32
+	user  cfs.User
 	ticks uint64
 }
 
-// get returns a thread's fact. It calls find, with no lock held, if that is not cached.
-func (c *threadCache) get(key threadKey, find func() uint32) uint32 {
+// get returns a thread's origin. It calls find, with no lock held, if that is not cached.
+func (c *originCache) get(key originKey, find func() loss.Origin) loss.Origin {
 	c.mu.Lock()
-	if len(c.facts) >= maxCachedThreads || time.Since(c.since) > threadCacheTTL {
-		c.facts, c.since = map[threadKey]uint32{}, time.Now()
+	if len(c.origins) >= maxCachedThreads || time.Since(c.since) > threadCacheTTL {
+		c.origins, c.since = map[originKey]loss.Origin{}, time.Now()
 	}
-	fact, ok := c.facts[key]
+	origin, ok := c.origins[key]
 	c.mu.Unlock()
 	if !ok {
-		fact = find()
+		origin = find()
 		c.mu.Lock()
-		c.facts[key] = fact
+		c.origins[key] = origin
 		c.mu.Unlock()
 	}
-	return fact
-}
-
-// ControlGroups implements fusehost.Jobs. Each new thread costs a call, so it avoids package os,
-// which makes three times the system calls.
-func (procThreads) ControlGroups(tid uint32) (groups []byte) {
-	fd, err := unix.Open("/proc/"+strconv.FormatUint(uint64(tid), 10)+"/cgroup", unix.O_RDONLY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return nil
-	}
-	defer unix.Close(fd)
-	var buf [2048]byte
-	for n := len(buf); n == len(buf); groups = append(groups, buf[:n]...) {
-		if n, err = unix.Read(fd, buf[:]); err != nil {
-			return nil
-		}
-	}
-	return groups
-}
-
-// Job implements fusehost.Jobs.
-func (p procThreads) Job(tid uint32, ticks uint64) loss.Job {
-	pid, detached := int(p.Process(tid)), false
-	for range maxAncestors {
-		switch stat, err := processStat(pid); {
-		case err != nil && detached:
-			return loss.LaterSessions
-		case err != nil:
-			return loss.HiddenJobs
-		case stat.Starttime > ticks:
-			pid, detached = stat.PPID, detached || stat.Session == pid
-		case !detached:
-			return loss.Job(pid)
-		case pid != 1 && p.actAlike(uint32(pid), tid): // Process 1 starts services and adopts daemons.
-			return loss.Job(pid) | loss.Detached
-		default:
-			return loss.LaterSessions
-		}
-	}
-	return loss.HiddenJobs
-}
-
-// actAlike reports whether two threads have the same user and control group. A login or a service
-// differs in one of them from the process that has started it.
-func (p procThreads) actAlike(a, b uint32) bool {
-	user := func(tid uint32) []byte {
-		status, _ := statusOf(tid, "status")
-		return statusField(status, "Uid")
-	}
-	return bytes.Equal(user(a), user(b)) && bytes.Equal(p.ControlGroups(a), p.ControlGroups(b))
-}
-
-func processStat(pid int) (procfs.ProcStat, error) {
-	p, err := procfs.NewProc(pid)
-	if err != nil {
-		return procfs.ProcStat{}, err
-	}
-	return p.Stat()
+	return origin
 }
 
 // noteOpener records who has opened a new handle. Only a writer's control group matters.

@@ -274,7 +274,7 @@ func (fs *fileSystem) setLock(r *request, in *gofuse.LkIn, wait bool) error {
 
 // addLockOwner adds an owner to a handle. It returns false if a successor could not know of that.
 func (fs *fileSystem) addLockOwner(h *openFile, fh uint64, o lockOwner) bool {
-	if fs.handleLog == nil {
+	if !fs.handleLog.IsForRecovery() {
 		return h.locks.add(o, nil)
 	}
 	return h.locks.add(o, func() handover.Slot { return fs.handleLog.AddHandleOwner(h.slot, fh, o.kind, o.owner) })

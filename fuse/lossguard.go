@@ -8,8 +8,6 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/loss"
 )
@@ -19,8 +17,19 @@ var (
 	errLockLost   = cfs.Errorf("", cfs.IO, "a lock was lost with the mount's previous daemon: close the descriptors that held it")
 )
 
-// lossGuard applies the client's ledger to the requests that would present a lost change as
-// durable. The client itself checks new names. The rules are in docs/dev/design/client-failures.md.
+// stopsWithJob has the requests that fail in a stopped job. All others go on, and so do the changes
+// that they imply, as when a write clears the set-user-ID bit. An fsync of a directory and
+// syncfs(2) do their work too, which may be for other jobs, and fail afterwards.
+var stopsWithJob = [opEnd]bool{
+	opCreate: true, opTmpfile: true, opMknod: true, opMkdir: true, opSymlink: true, opLink: true,
+	opRename: true, opUnlink: true, opRmdir: true,
+	opOpen:    true, // unless request.readsOnly is set
+	opSetAttr: true, opFallocate: true, opSetXattr: true, opRemoveXattr: true,
+}
+
+// lossGuard applies the client's ledger to requests. The client checks a change again before it
+// sends it, because the loss may happen while it waits. The rules are in
+// docs/dev/design/client-failures.md.
 type lossGuard struct {
 	b         backend // without the guard
 	unlocking *unlocking
@@ -36,6 +45,7 @@ type lossGuard struct {
 func (fs *fileSystem) guardLosses() {
 	g := &lossGuard{b: fs.backend, unlocking: &fs.unlocking, holders: map[*openFile]struct{}{}}
 	fs.guard = g
+	fs.ledger.SetPolicy(loss.StopJobs)
 	fs.namespace, fs.xattrs = guardedNames{fs.namespace, g}, guardedXattrs{fs.xattrs, g}
 	fs.inodes, fs.tmpfiles = guardedInodes{fs.inodes, g}, guardedTmpfiles{fs.tmpfiles, g}
 }
@@ -71,13 +81,14 @@ func (g *lossGuard) fencing(u cfs.User, i cfs.Ino) (holders []*openFile) {
 	return holders
 }
 
-// checkFence fails a change while a descriptor is open whose lock another client may have taken, if
-// that lock concerns the caller or the inode i.
-func (g *lossGuard) checkFence(ctx context.Context, i cfs.Ino) error {
-	if !g.fenced.Load() {
-		return nil
+// checkChange fails a change if the caller's job is stopped. It also does while a descriptor is
+// open whose lock another client may have taken, if that lock concerns the caller or the inode i.
+func (g *lossGuard) checkChange(ctx context.Context, i cfs.Ino) error {
+	caller := loss.CallerOf(ctx)
+	if err := g.b.ledger.Check(caller); err != nil || !g.fenced.Load() {
+		return err
 	}
-	return g.checkFenceOf(ctx, loss.CallerOf(ctx).User(), i)
+	return g.checkFenceOf(ctx, caller.User(), i)
 }
 
 func (g *lossGuard) checkFenceOf(ctx context.Context, u cfs.User, i cfs.Ino) error {
@@ -112,21 +123,26 @@ func (g *lossGuard) checkIncomplete(ctx context.Context, i cfs.Ino) error {
 	} else if a.MtimeNS == mtimeNS {
 		return errIncomplete
 	}
-	g.b.ledger.SetIncomplete(i, 0, false)
+	g.b.ledger.Forget(i)
 	return nil
 }
 
-// reportsLoss reports whether a call with this result can be the one that tells a job of a loss.
-func reportsLoss(ctx context.Context, result error) bool {
-	return ctx.Err() == nil && (result == nil || errnoOf(result) == syscall.EIO)
+// checkPublish fails an fsync, a rename or a link of a file that has lost data.
+func (g *lossGuard) checkPublish(ctx context.Context, i cfs.Ino) error {
+	// The first check ends the loss if another mount has rewritten the file, so the order matters.
+	if err := g.checkIncomplete(ctx, i); err != nil {
+		return err
+	}
+	return g.b.ledger.CheckFile(i)
 }
 
-// checkPublish returns the result of an fsync, a rename or a link of an inode, given that so far.
-func (g *lossGuard) checkPublish(ctx context.Context, i cfs.Ino, result error) error {
-	if !g.b.ledger.Has(g.inCluster(i)) || !reportsLoss(ctx, result) {
-		return result
+// checkFsync fails the fsync of a file that has lost data. In a stopped job, it also fails if the
+// file has lost a change of its name or attributes.
+func (g *lossGuard) checkFsync(r *request, i cfs.Ino) error {
+	if err := g.checkPublish(r, i); err != nil || g.namesLost(r, i, time.Time{}) == nil {
+		return err
 	}
-	return cmp.Or(result, g.checkIncomplete(ctx, i), g.b.ledger.Check(loss.CallerOf(ctx), loss.Publish, g.inCluster(i)))
+	return g.b.ledger.CheckJob(r.caller())
 }
 
 // namesLost returns the cause of a loss of the caller's change to an inode's names since a time.
@@ -134,19 +150,40 @@ func (g *lossGuard) namesLost(r *request, i cfs.Ino, since time.Time) error {
 	return g.b.ledger.NamesLost(r.caller().User(), g.inCluster(i), since)
 }
 
-// checkSyncFS returns the result of syncfs(2), given that so far. sync(2) sends the same request,
-// but discards its result.
-func (g *lossGuard) checkSyncFS(r *request, result error) error {
-	if g.b.ledger.Version() == 0 || !reportsLoss(r, result) || syscallOf(r.pid) == unix.SYS_SYNC {
-		return result
+// checkSyncFS fails syncfs(2) in a stopped job, and while a file of the caller has lost data. Root
+// syncs on behalf of all users.
+func (g *lossGuard) checkSyncFS(r *request) error {
+	if err := g.b.ledger.CheckJob(r.caller()); err != nil {
+		return err
 	}
-	return cmp.Or(result, g.b.ledger.Check(r.caller(), loss.SyncFS, 0))
+	user := r.caller().User()
+	if user == cfs.UserOf(0) {
+		user = cfs.AnyUser
+	}
+	for _, i := range g.b.ledger.Files(user) {
+		if !g.forgetIfRemoved(r, i) {
+			if err := g.checkPublish(r, i); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// forgetIfRemoved ends the loss of a file that no longer exists, and reports whether it has.
+func (g *lossGuard) forgetIfRemoved(ctx context.Context, i cfs.Ino) bool {
+	_, err := g.b.GetAttr(ctx, i)
+	removed := cfs.KindOf(gone(err)) == cfs.Stale
+	if removed {
+		g.b.ledger.Forget(i)
+	}
+	return removed
 }
 
 // checkOpen refuses to open an incomplete file, unless the caller may be about to empty it.
 func (g *lossGuard) checkOpen(ctx context.Context, i cfs.Ino, flags uint32) error {
 	if flags&syscall.O_ACCMODE != syscall.O_RDONLY {
-		if err := g.checkFence(ctx, i); err != nil {
+		if err := g.checkChange(ctx, i); err != nil {
 			return err
 		}
 	}
@@ -159,6 +196,9 @@ func (g *lossGuard) checkOpen(ctx context.Context, i cfs.Ino, flags uint32) erro
 // checkWrite is called before a file's content changes through a handle. The change belongs to the
 // user who has opened that, because the kernel names none for a write-back.
 func (g *lossGuard) checkWrite(ctx context.Context, h *openFile) error {
+	if err := g.b.ledger.Check(loss.CallerOf(ctx)); err != nil { // for fallocate(2)
+		return err
+	}
 	if g.fenced.Load() {
 		if err := g.checkFenceOf(ctx, h.opener.User, h.ino); err != nil {
 			return err
@@ -167,12 +207,15 @@ func (g *lossGuard) checkWrite(ctx context.Context, h *openFile) error {
 	return g.checkIncomplete(ctx, h.ino)
 }
 
-// pagesRefused saves dirty pages that could not be written back, and records their loss.
-func (g *lossGuard) pagesRefused(i cfs.Ino, data []byte, off uint64, cause error) {
+// pagesRefused saves dirty pages that could not be written back, and records their loss. h is the
+// handle that the kernel has named, or nil if that is unknown.
+func (g *lossGuard) pagesRefused(i cfs.Ino, h *openFile, data []byte, off uint64, cause error) {
+	in := loss.Incident{Kind: loss.Data, Inodes: []cfs.Ino{i}, Cause: cause}
+	if h != nil {
+		in.Writers = []loss.Writer{h.opener}
+	}
+	g.b.ledger.Record(in)
 	if g.b.saveRefused != nil {
 		g.b.saveRefused(i, data, off, cause)
-	}
-	if !g.b.ledger.Has(i) {
-		g.b.ledger.Record(loss.Incident{Inodes: []cfs.Ino{i}, Data: true, Cause: cause})
 	}
 }

@@ -62,7 +62,7 @@ func newMemFS() *memFS {
 }
 
 func (m *memFS) backend() backend {
-	return backend{ledger: loss.NewLedger(), namespace: m, inodes: m, syncer: m, leases: m, pageRights: m, xattrs: m, copier: m, tmpfiles: m, locker: &m.locks, cpus: m.cpus, payloadBytes: m.payload, passTuning: m.tuning, withheld: m.without}
+	return backend{ledger: loss.NewLedger(loss.StopJobs), namespace: m, inodes: m, syncer: m, leases: m, pageRights: m, xattrs: m, copier: m, tmpfiles: m, locker: &m.locks, cpus: m.cpus, payloadBytes: m.payload, passTuning: m.tuning, withheld: m.without}
 }
 
 // enter counts a call, runs the hook and takes the lock.

@@ -76,6 +76,7 @@ type Metrics struct {
 	opens    struct{ kept, given, dropped prometheus.Counter }
 	passed   [passthrough.NumOutcomes]prometheus.Counter
 	open     prometheus.Gauge
+	stopped  prometheus.Gauge
 	told     [tellEnd]prometheus.Counter
 }
 
@@ -99,6 +100,8 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: "claudefs_fuse_errors_total", Help: "FUSE requests that returned an error."}, []string{"op", "errno"}),
 		open: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "claudefs_fuse_open_files", Help: "Open file handles."}),
+		stopped: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "claudefs_fuse_stopped_jobs", Help: "Running jobs whose changes are refused, because they have lost an earlier one."}),
 	}
 	told := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "claudefs_fuse_notifications_total", Help: "Cache invalidations sent to the kernel."}, []string{"what"})
@@ -115,7 +118,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		m.passed[o] = passed.WithLabelValues(o.String())
 	}
 	if reg != nil {
-		reg.MustRegister(requests, seconds, bytes, opens, told, passed, m.errors, m.open)
+		reg.MustRegister(requests, seconds, bytes, opens, told, passed, m.errors, m.open, m.stopped)
 	}
 	return m
 }

@@ -18,8 +18,8 @@ import (
 // ioctlDir is FUSE_IOCTL_DIR of linux/fuse.h: the handle is a directory's.
 const ioctlDir = 1 << 4
 
-// Ioctl serves the requests of "cfs cache", "cfs doctor", "cfs quota", "cfs stats" and the Samba
-// module. The kernel checked the caller's read permission when it opened the handle.
+// Ioctl serves the requests of "cfs cache", "cfs doctor", "cfs losses", "cfs quota", "cfs stats"
+// and the Samba module. The kernel checked the caller's read permission when it opened the handle.
 func (fs *fileSystem) Ioctl(cancel <-chan struct{}, in *gofuse.IoctlIn, arg []byte, _ *gofuse.IoctlOut, out []byte) gofuse.Status {
 	if cmd := cachectl.Command(in.Cmd); cmd.Valid() && len(out) >= cachectl.ReplyBytes {
 		r := fs.begin(opIoctl, cancel, &in.InHeader)
@@ -32,6 +32,8 @@ func (fs *fileSystem) Ioctl(cancel <-chan struct{}, in *gofuse.IoctlIn, arg []by
 		switch cmd {
 		case mountctl.QuotaCommand:
 			return r.end(reportQuota(r, in.Owner, arg, out))
+		case mountctl.LossesCommand:
+			return r.end(controlLosses(r, in.Uid, arg, out))
 		case mountctl.StatsCommand:
 			r.job = nil // Watching a job must not show up as its load.
 			return r.end(reportStats(r, in.Owner, arg, out))

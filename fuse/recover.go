@@ -17,6 +17,7 @@ import (
 	"github.com/claudefs/claudefs/fuse/internal/handover"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
+	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/internal/mountkeep"
 )
 
@@ -26,14 +27,29 @@ const (
 	// maxPathLookups bounds those in progress, and namingTimeout their total time.
 	maxPathLookups = 64
 	namingTimeout  = 3 * time.Second
+	// inheritTimeout bounds the requests by which a new mount finds out what the last one has lost.
+	inheritTimeout = time.Minute
 )
 
-// makeRecoverable starts the log if cfg asks for it. The server must not have started.
-func (s *Server) makeRecoverable(cfg Config) {
-	d, ok := s.transport.(*kernel.Dev)
-	if !ok || !cfg.Recoverable || s.dev == "" || s.fs.foreignProc {
-		return
+// startLog starts the log of a recoverable mount, or else one that only passes losses to the next
+// mount. The server must not have started.
+func (s *Server) startLog(cfg Config) {
+	var err error
+	if d, ok := s.transport.(*kernel.Dev); ok && cfg.Recoverable && s.dev != "" && !s.fs.foreignProc {
+		s.makeRecoverable(d)
 	}
+	switch {
+	case s.fs.handleLog != nil:
+		err = s.trail.Link(s.fs.handleLog)
+	case s.trail != nil:
+		s.fs.handleLog, err = s.trail.CreateLog(s.populateLog)
+	}
+	if err != nil {
+		s.log.Warn("if this daemon crashes, a new mount will not know what it has lost", "err", err)
+	}
+}
+
+func (s *Server) makeRecoverable(d *kernel.Dev) {
 	dir := mountkeep.Dir(s.dev)
 	var err error
 	s.fs.handleLog, err = handover.CreateLog(dir, *s.baseState(d), s.populateLog)
@@ -42,6 +58,38 @@ func (s *Server) makeRecoverable(cfg Config) {
 	}
 	if err != nil {
 		s.log.Warn("the mount will not survive a crash of its daemon", "err", errors.Join(err, os.RemoveAll(dir)))
+	}
+}
+
+// openTrail sets s.trail, unless the mount can lose nothing.
+func (s *Server) openTrail(cfg Config) {
+	if cfg.LossDir != "" && cfg.Client != nil && !cfg.ReadOnly {
+		s.trail = handover.NewTrail(cfg.LossDir, s.point, fsid(cfg.Client.ClusterID(), cfg.Client.ClusterIdentity()))
+	}
+}
+
+// inheritLosses enters what the earlier mounts at this mount point have lost into the ledger.
+func (s *Server) inheritLosses(cfg Config) error {
+	logs, err := s.trail.Abandoned(s.fs.threads.Dying)
+	if err != nil {
+		s.log.Error("an earlier daemon of this mount has exited: changes that were not synced may be lost", "err", err)
+		cfg.Client.ReportRecovery(0, 0)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), inheritTimeout)
+	defer cancel()
+	for _, logged := range logs {
+		lost, err := logged.Inherit(ctx, cfg.Client, func() { s.endSession(ctx, logged.Session) })
+		if err != nil {
+			return cfs.Errorf("", cfs.KindOf(err), "find out what the mount's previous daemon has lost: %w", err)
+		}
+		s.reportLosses(ctx, cfg, "the previous mount has ended", lost, nil)
+	}
+	return nil
+}
+
+func (s *Server) endSession(ctx context.Context, id cfs.SessionID) {
+	if err := s.client.EndSession(ctx, id); err != nil {
+		s.log.Debug("the previous daemon's session has ended, or will time out", "err", err)
 	}
 }
 
@@ -108,9 +156,7 @@ func Recover(ctx context.Context, cfg Config, dev string, fd int) (*Server, erro
 	cachesExpire := time.Now().Add(kernelcache.MaxAttrTTL)
 	r, err := logged.Recover(ctx, handover.Successor{Client: cfg.Client, Cache: cfg.Cache, EndSession: func() {
 		time.Sleep(time.Until(cachesExpire))
-		if err := cfg.Client.EndSession(ctx, logged.Session); err != nil {
-			s.log.Debug("the previous daemon's session has ended, or will time out", "err", err)
-		}
+		s.endSession(ctx, logged.Session)
 	}})
 	if err != nil {
 		return nil, err
@@ -124,64 +170,87 @@ func Recover(ctx context.Context, cfg Config, dev string, fd int) (*Server, erro
 		_ = d.Conn().CloseBacking(id) // An earlier attempt may have closed it.
 	}
 	s.reportRecovery(ctx, cfg, r)
+	s.openTrail(cfg)
+	// The old daemon's log is there too. This daemon has read it already, and only replaces it.
+	_, _ = s.trail.Abandoned(s.fs.threads.Dying)
 	s.continueWith(cfg, d, r.Mount, r.History)
 	return s, nil
 }
 
 // reportRecovery reports the losses to the log, the cluster's events and the CSI driver.
 func (s *Server) reportRecovery(ctx context.Context, cfg Config, r *handover.Recovery) {
-	log := s.log.With("mountpoint", s.point)
-	counts := []any{"open_files", len(r.Files), "failing", r.LostHandles}
-	lost := slices.Concat(r.LostInodes, r.LostLocks)
-	if len(lost) == 0 && !r.Unknown {
-		if r.LostHandles > 0 {
-			log.Warn("recovered the mount with all changes, but some open files fail with EIO", counts...)
+	if r.LostHandles > 0 {
+		s.log.Warn("recovered the mount, but some open files fail with EIO", "mountpoint", s.point, "open_files", len(r.Files), "failing", r.LostHandles)
+	}
+	if paths := s.reportLosses(ctx, cfg, "recovered the mount", r.Losses, r.LostLocks); len(paths) > 0 {
+		if err := mountkeep.RecordLosses(s.dev, paths); err != nil {
+			s.log.Warn("cannot record the losses for the CSI driver", "mountpoint", s.point, "err", err)
 		}
-		return
-	}
-	paths := pathsBelow(ctx, cfg.Client, cmp.Or(cfg.Root, cfs.RootIno), lost[:min(len(lost), maxLossesNamed)])
-	for i, p := range paths {
-		if i >= len(r.LostInodes) {
-			log.Error("a lock was lost: its user's changes fail until the descriptors that held it are closed", "path", p)
-		} else {
-			_, incomplete := s.fs.ledger.Incomplete(lost[i])
-			log.Error("unsynced changes were lost", "path", p, "refused_until_rewritten", incomplete)
-		}
-	}
-	if r.Unknown {
-		log.Error("recovered the mount: changes that were not synced may be lost, also in closed files", counts...)
-		cfg.Client.ReportRecovery(0, 0)
-	} else {
-		log.Error("recovered the mount with losses", append(counts, "inodes", len(r.LostInodes), "locks", len(r.LostLocks))...)
-		cfg.Client.ReportRecovery(len(r.LostInodes), len(r.LostLocks))
-	}
-	if r.Unknown || len(paths) < len(lost) {
-		paths = append(paths, mountkeep.UnknownPath)
-	}
-	if err := mountkeep.RecordLosses(s.dev, paths); err != nil {
-		log.Warn("cannot record the losses for the CSI driver", "err", err)
 	}
 }
 
-// pathsBelow returns the paths of inodes, starting at a directory. A path that is not known to be
-// below it does not start with a slash.
-func pathsBelow(ctx context.Context, c *client.Client, root cfs.Ino, inodes []cfs.Ino) []string {
+// reportLosses reports what a daemon has lost to the log and the cluster's events, and lists it for
+// "cfs losses". It returns the paths below the mount's root.
+func (s *Server) reportLosses(ctx context.Context, cfg Config, event string, lost handover.Losses, lostLocks []cfs.Ino) (paths []string) {
 	ctx, cancel := context.WithTimeout(ctx, namingTimeout)
 	defer cancel()
-	prefix, paths := strings.TrimSuffix(c.Path(ctx, root), "/")+"/", make([]string, len(inodes))
+	log, ledger := s.log.With("mountpoint", s.point), s.fs.ledger
+	// The log has no paths, so the files of earlier losses need theirs again too.
+	current := slices.Concat(lostLocks, lost.LostInodes)
+	inodes := slices.Concat(current, ledger.Files(cfs.AnyUser))
+	if len(inodes) == 0 && !lost.Unknown {
+		return nil
+	}
+	root := cfg.Client.Path(ctx, cmp.Or(cfg.Root, cfs.RootIno))
+	for n, full := range pathsOf(ctx, cfg.Client, inodes[:min(len(inodes), maxLossesNamed)]) {
+		i, p := inodes[n], pathBelow(root, full)
+		if n < len(lostLocks) {
+			log.Error("a lock was lost: its user's changes fail until the descriptors that held it are closed", "path", p)
+		} else {
+			ledger.AddNote(loss.Note{Ino: i, Path: loss.Path(full)})
+		}
+		if n >= len(lostLocks) && n < len(current) {
+			_, incomplete := ledger.Incomplete(i)
+			log.Error("unsynced changes were lost", "path", p, "refused_until_rewritten", incomplete)
+		}
+		if n < len(current) {
+			paths = append(paths, p)
+		}
+	}
+	switch {
+	case lost.Unknown:
+		log.Error(event + ": changes that were not synced may be lost, also in closed files")
+		cfg.Client.ReportRecovery(0, 0)
+	case len(current) > 0:
+		log.Error(event+" with losses", "inodes", len(lost.LostInodes), "locks", len(lostLocks))
+		cfg.Client.ReportRecovery(len(lost.LostInodes), len(lostLocks))
+	}
+	if lost.Unknown || len(paths) < len(current) {
+		paths = append(paths, mountkeep.UnknownPath)
+	}
+	return paths
+}
+
+// pathsOf returns the paths of inodes in the cluster; see client.Client.Path.
+func pathsOf(ctx context.Context, c *client.Client, inodes []cfs.Ino) []string {
+	paths := make([]string, len(inodes))
 	var g errgroup.Group
 	g.SetLimit(maxPathLookups)
 	for n, i := range inodes {
 		g.Go(func() error {
-			full := c.Path(ctx, i)
-			if rest, ok := strings.CutPrefix(full+"/", prefix); ok {
-				paths[n] = path.Join("/", rest)
-			} else {
-				paths[n] = strings.TrimPrefix(full, "/")
-			}
+			paths[n] = c.Path(ctx, i)
 			return nil
 		})
 	}
 	_ = g.Wait() // No lookup fails.
 	return paths
+}
+
+// pathBelow returns a path in the cluster as one that starts at the directory root. If it is not
+// known to be below that, the result does not start with a slash.
+func pathBelow(root, full string) string {
+	if rest, ok := strings.CutPrefix(full+"/", strings.TrimSuffix(root, "/")+"/"); ok {
+		return path.Join("/", rest)
+	}
+	return strings.TrimPrefix(full, "/")
 }

@@ -54,7 +54,10 @@ func (fs *fileSystem) commitClosed(r *request, h *openFile) error {
 // back its own dirty pages.
 func (fs *fileSystem) SyncFS(cancel <-chan struct{}, h *gofuse.InHeader) gofuse.Status {
 	r := fs.begin(opSyncFS, cancel, h)
-	return r.end(fs.guard.checkSyncFS(r, syncMount(r)))
+	if err := syncMount(r); err != nil {
+		return r.end(err)
+	}
+	return r.end(fs.guard.checkSyncFS(r))
 }
 
 // Backlog is client.Client.Backlog, including the files that the kernel writes to the cache

@@ -266,6 +266,7 @@ func (n *Node) sessionBeat(ctx context.Context, ls *leaderState, m *wirepb.Heart
 	}
 	n.cfg.observeHeartbeat(m, p)
 	ls.sessions.noteUnreachable(id, m.Unreachable, n.Map())
+	ls.sessions.noteStoppedJobs(id, m.StoppedJobs)
 	grant, err := ls.reserve(ctx, id, m.Space)
 	if err != nil {
 		return nil, err

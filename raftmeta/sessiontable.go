@@ -46,6 +46,7 @@ type liveness struct {
 	unreachable []cfs.NodeID // from its last heartbeat
 	overdue     cfs.Ino      // the inode of a recall that it was holding up at overdueAt
 	overdueAt   time.Time
+	stoppedJobs uint32 // from its last heartbeat
 }
 
 func (t *sessionTable) add(id cfs.SessionID, name string, suspended bool) {
@@ -175,6 +176,14 @@ func (t *sessionTable) noteUnreachable(id cfs.SessionID, reported []uint32, m *c
 	})
 }
 
+// noteStoppedJobs records how many jobs a client has stopped after a loss.
+func (t *sessionTable) noteStoppedJobs(id cfs.SessionID, jobs uint32) {
+	t.update(id, func(s *liveness) bool {
+		s.stoppedJobs = jobs
+		return true
+	})
+}
+
 // unreachableSets returns the distinct sets of nodes that live clients cannot reach, the smallest
 // first.
 func (t *sessionTable) unreachableSets() (sets [][]cfs.NodeID) {
@@ -188,15 +197,19 @@ func (t *sessionTable) unreachableSets() (sets [][]cfs.NodeID) {
 	return slices.CompactFunc(sets, slices.Equal)
 }
 
-// faults describes the clients that hold up others or cannot reach a server, in that order.
+// faults describes the clients that hold up others, have stopped jobs or cannot reach a server, in
+// that order.
 func (t *sessionTable) faults() (faults []*wirepb.SessionFault) {
 	t.filter(func(id cfs.SessionID, s *liveness) bool {
 		cutOff := len(s.unreachable) > 0 && time.Since(s.lastSeen) < faultMemory
 		if time.Since(s.overdueAt) > faultMemory {
 			s.overdue = 0
 		}
-		if cutOff || s.overdue != 0 {
-			f := &wirepb.SessionFault{Session: uint64(id), Name: []byte(s.name), OverdueIno: uint64(s.overdue)}
+		if s.suspended { // Its daemon may have died, and a successor reports the same jobs.
+			s.stoppedJobs = 0
+		}
+		if cutOff || s.overdue != 0 || s.stoppedJobs > 0 {
+			f := &wirepb.SessionFault{Session: uint64(id), Name: []byte(s.name), OverdueIno: uint64(s.overdue), StoppedJobs: s.stoppedJobs}
 			for _, n := range s.unreachable {
 				f.Unreachable = append(f.Unreachable, uint32(n))
 			}
@@ -205,7 +218,7 @@ func (t *sessionTable) faults() (faults []*wirepb.SessionFault) {
 		return false
 	})
 	slices.SortFunc(faults, func(a, b *wirepb.SessionFault) int {
-		return cmp.Or(cmp.Compare(b.OverdueIno, a.OverdueIno), cmp.Compare(a.Session, b.Session))
+		return cmp.Or(cmp.Compare(b.OverdueIno, a.OverdueIno), cmp.Compare(b.StoppedJobs, a.StoppedJobs), cmp.Compare(a.Session, b.Session))
 	})
 	return faults[:min(len(faults), maxSessionFaults)]
 }

@@ -48,7 +48,8 @@ type Config struct {
 	User *User
 	// WriteBehind lets namespace changes and File.Close return before they are durable, as on a
 	// mount. That is much faster for many small files, but the program must call Client.Sync or
-	// Client.Close before it exits.
+	// Client.Close before it exits. After such a change has been lost in an outage, all further ones
+	// fail until the program calls Client.ClearLosses.
 	WriteBehind bool
 	// MemoryBytes bounds the buffered writes. Zero means client.DefaultMemoryBytes.
 	MemoryBytes int64
@@ -136,6 +137,10 @@ func credentials(u *User) (cfs.Cred, error) {
 // Sync makes all changes of this client durable. If changes have been lost, only one call returns
 // the error, so concurrent writers should sync their own files and directories.
 func (c *Client) Sync(ctx context.Context) error { return c.conn.Flush(ctx) }
+
+// ClearLosses lets a client with WriteBehind make changes again after it has lost one. The program
+// should first check or rewrite the files that it had not synced.
+func (c *Client) ClearLosses() { c.conn.ClearLosses() }
 
 // Close makes all changes durable and disconnects, even if it returns an error. Open files must not
 // be used afterwards.

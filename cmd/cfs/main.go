@@ -41,6 +41,6 @@ func newRoot() *cobra.Command {
 A flag that is not on the command line is read from the environment, or else from
 /etc/claudefs/*.toml. For example, --cache-ttl of "cfs mount" is CFS_MOUNT_CACHE_TTL,
 CFS_CACHE_TTL, or the key cache-ttl in mount.toml.`
-	root.AddCommand(servercmd.New("server"), newMountCmd(), newUmountCmd(), newCacheCmd(), newDoctorCmd(), newQuotaCmd(), newStatsCmd(), newNFSCmd(), newSMBCmd(), newMgmtCmd(), admincmd.New(), admincmd.NewFileBackup(), newQueryCmd(), demoCommand())
+	root.AddCommand(servercmd.New("server"), newMountCmd(), newUmountCmd(), newCacheCmd(), newDoctorCmd(), newQuotaCmd(), newStatsCmd(), newLossesCmd(), newNFSCmd(), newSMBCmd(), newMgmtCmd(), admincmd.New(), admincmd.NewFileBackup(), newQueryCmd(), demoCommand())
 	return root
 }

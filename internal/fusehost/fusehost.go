@@ -6,6 +6,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/claudefs/claudefs/internal/loss"
+	"github.com/claudefs/claudefs/internal/top"
 )
 
 // Threads describes the threads that make requests.
@@ -31,8 +32,24 @@ type Exits interface {
 type Jobs interface {
 	// ControlGroups returns the content of /proc/TID/cgroup, or nil.
 	ControlGroups(tid uint32) []byte
-	// Job returns the thread's job with regard to a loss at the given loss.Ticks.
-	Job(tid uint32, ticks uint64) loss.Job
+	// Instance returns the current instance of a job's group.
+	Instance(g top.JobGroup) loss.Instance
+	// IsKernelThread reports whether the thread has no process, like those of the kernel's NFS server.
+	IsKernelThread(tid uint32) bool
+	// Ancestor finds the thread's origin with regard to a loss at the given loss.Ticks.
+	Ancestor(tid uint32, ticks uint64) Ancestor
+}
+
+// Ancestor is the process that stands for a thread's loss.Origin.
+type Ancestor struct {
+	// PID is 0 if the thread is known to descend from no process that the daemon can see.
+	PID uint32
+	UID uint32
+	// SameUser is set if it has the thread's own user IDs. It then counts as the user of the thread's
+	// requests, who differs from those if the thread acts through overlayfs.
+	SameUser bool
+	// Adopted is loss.Origin.Adopted.
+	Adopted bool
 }
 
 // Kernel replaces /dev/fuse and /proc.

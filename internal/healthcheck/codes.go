@@ -67,6 +67,7 @@ const (
 	ClientLinkDown          Code = "client-link-down"
 	ClientSlow              Code = "client-slow"
 	ClientLostChanges       Code = "client-lost-changes"
+	ClientJobsStopped       Code = "client-jobs-stopped"
 	UnsafeSharedMapping     Code = "unsafe-shared-mapping"
 	ClientVanished          Code = "client-vanished"
 	ServiceVanished         Code = "service-vanished"

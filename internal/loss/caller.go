@@ -9,28 +9,39 @@ import (
 )
 
 // Writer is the user and the control group of a process. The zero value is an unknown writer.
+// Later releases decode it from JSON, so its field names are fixed.
 type Writer struct {
-	User  cfs.User
-	Group uint32 // a hash of the control group's path, or 0 if that is unknown
+	User cfs.User
+	// Group is a hash of the control group's path. It is 0 if the process is not visible.
+	Group uint32 `json:",omitzero"`
+	// Instance is 0 if it is unknown, as for the writers of releases up to 0.5.0.
+	Instance Instance `json:",omitzero"`
 }
 
-func (w Writer) isKnown() bool { return w.User != cfs.AnyUser && w.Group != 0 }
+// Instance tells a control group from earlier and later ones with the same path. In a batch job it
+// is that of the job's own group, which contains the groups of all steps. Logs store the values.
+type Instance uint64
 
-// Job identifies the processes that get an error once between them. It is the ID of their oldest
-// process, or one of the constants. Logs store the values.
-type Job uint32
+// BatchJob is the bit of an Instance that is set in a batch job.
+const BatchJob Instance = 1 << 63
 
-const (
-	// LaterSessions are the processes whose session, as of setsid(2), began after the loss. They
-	// cannot have written what was lost.
-	LaterSessions Job = 0
-	// HiddenJobs are the callers that the front end cannot tell apart.
-	HiddenJobs = ^Job(0)
-	// Detached is a flag for a session that a job has begun after the loss, with its own user and
-	// control group. It belongs to that job if the loss is known to be theirs, and otherwise to
-	// LaterSessions. Logs do not store it, and no process ID has this bit.
-	Detached Job = 1 << 30
-)
+// InSameGroup reports whether two writers are in one batch job, or else in one instance of a
+// control group.
+func (w Writer) InSameGroup(other Writer) bool {
+	if w.Instance&other.Instance&BatchJob != 0 {
+		return w.Instance == other.Instance
+	}
+	mayBeSameInstance := w.Instance == 0 || other.Instance == 0 || w.Instance == other.Instance
+	return w.Group == other.Group && mayBeSameInstance
+}
+
+// Origin is where a process comes from, with regard to a loss.
+type Origin struct {
+	Writer
+	// Adopted is set if the line of ancestors is broken, because a parent has exited. Writer is then
+	// the best guess.
+	Adopted bool
+}
 
 // tick is the unit of the start times in /proc/PID/stat.
 const tick = 10 * time.Millisecond
@@ -38,13 +49,21 @@ const tick = 10 * time.Millisecond
 // Ticks returns the start time that a process would have if it started now.
 func Ticks() uint64 { return uint64(boottime.New().Now() / int64(tick)) }
 
-// Caller is the process on whose behalf a front end calls the client. Writer and Job may read
+// TimeOf returns the wall time of a result of Ticks.
+func TimeOf(ticks uint64) time.Time {
+	return time.Now().Add(-time.Duration(max(Ticks(), ticks)-ticks) * tick)
+}
+
+// Caller is the process on whose behalf a front end calls the client. Writer and Origin may read
 // /proc, which can wait for that process's other requests, so no lock may be held during them.
 type Caller interface {
 	User() cfs.User
 	Writer() Writer
-	// Job returns the caller's job with regard to a loss at the given Ticks.
-	Job(ticks uint64) Job
+	// Origin returns the caller's origin with regard to a loss at the given Ticks.
+	Origin(ticks uint64) Origin
+	// Exempt reports whether the call goes on even in a stopped job, as a write through an open
+	// descriptor does.
+	Exempt() bool
 }
 
 // CallerKey is the context key of a Caller.
@@ -55,16 +74,19 @@ func CallerOf(ctx context.Context) Caller {
 	if c, ok := ctx.Value(CallerKey{}).(Caller); ok {
 		return c
 	}
-	return unknownCaller
+	return unnamedCaller{}
 }
 
-var unknownCaller Caller = Process{ID: HiddenJobs}
+// unnamedCaller is a program that uses the client as a library, or a front end's background work.
+type unnamedCaller struct{}
 
-// Process is a Caller whose facts are already known.
-type Process struct {
-	Of Writer
-	ID Job
-}
+func (unnamedCaller) User() cfs.User       { return cfs.AnyUser }
+func (unnamedCaller) Writer() Writer       { return Writer{} }
+func (unnamedCaller) Origin(uint64) Origin { return Origin{} }
+func (unnamedCaller) Exempt() bool         { return false }
+
+// Process is a Caller that was running at the time of every loss.
+type Process struct{ Of Writer }
 
 // User implements Caller.
 func (p Process) User() cfs.User { return p.Of.User }
@@ -72,8 +94,11 @@ func (p Process) User() cfs.User { return p.Of.User }
 // Writer implements Caller.
 func (p Process) Writer() Writer { return p.Of }
 
-// Job implements Caller.
-func (p Process) Job(uint64) Job { return p.ID }
+// Origin implements Caller.
+func (p Process) Origin(uint64) Origin { return Origin{Writer: p.Of} }
+
+// Exempt implements Caller.
+func (p Process) Exempt() bool { return false }
 
 // Context returns a context whose Caller is p.
 func (p Process) Context(ctx context.Context) context.Context {

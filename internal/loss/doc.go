@@ -1,18 +1,22 @@
 // Package loss keeps track of the changes that a client has accepted and could not commit, whether
-// it was cut off or its process has crashed. The [Ledger] decides which calls must fail because of
-// them. [Describe] and [Text] format the reports that the cluster's status shows.
+// it was cut off or its process has crashed.
 //
-//	ledger.Record(loss.Incident{Inodes: file, Data: true, Closed: true, Writers: writers})
-//	err := ledger.Check(loss.CallerOf(ctx), loss.NewName, dir)
+// There is one rule: a job that has lost a change can change nothing more, until it ends or the
+// loss is cleared. The [Ledger] has those stops, and the files that have lost data.
+//
+//	ledger.Record(loss.Incident{Kind: loss.Data, Inodes: file, Writers: writers, Cause: cause})
+//	err := ledger.Check(loss.CallerOf(ctx))
+//
+// [Describe] and [Text] format the reports that the cluster's status shows.
 //
 // # Terms
 //
 // A [Writer] is the user and the control group of a process that has changed a file.
 //
-// A [Job] is a process that was running at the time of a loss, with the processes that it has
-// started since. Each job gets an error once, so that none can consume another's.
+// A [Stop] is a Writer and the time of its loss. Its [JobKind] says which processes belong to it.
 //
-// A marker is a new name, such as _SUCCESS, by which a job declares its earlier work complete.
+// The origin of a process is the nearest of its ancestors, itself included, that was running at
+// the time of a loss.
 //
 // docs/dev/design/client-failures.md has the rules and their reasons.
 package loss

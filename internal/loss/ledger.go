@@ -1,7 +1,6 @@
 package loss
 
 import (
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -10,150 +9,129 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// Ledger has the losses of a client and of its predecessors, and the jobs that know of them. It is
-// safe for concurrent use. Its mutex comes after the client's, and before the Journal's.
+// Ledger has the losses of a client and of its predecessors. It is safe for concurrent use. Its
+// mutex comes after the client's, and before the Journal's.
 type Ledger struct {
-	// OnPublishRefused, if set before the first use, is called with no lock held when Check has
-	// reported an inode's loss at a time.
-	OnPublishRefused func(i cfs.Ino, lostAt time.Time)
+	// OnSettled, if set before the first use, is called with no lock held when the loss of an inode
+	// has ended, because it was cleared or the file was emptied.
+	OnSettled func(cfs.Ino)
 
-	serial atomic.Uint64 // of the newest entry; changed under mu
+	// These change under mu. They let every call skip the mutex while nothing is lost.
+	serial    atomic.Uint64 // of the newest entry
+	stopCount atomic.Int64
+
+	stopsChanged chan struct{}
 
 	mu     sync.Mutex
+	policy Policy
 	table  table
-	stalls stalls
+	notes  notes
 }
 
 // NewLedger returns an empty ledger.
-func NewLedger() *Ledger {
-	return &Ledger{table: table{journal: noJournal{}, rows: map[subject][]*row{}}}
+func NewLedger(p Policy) *Ledger {
+	return &Ledger{policy: p, stopsChanged: make(chan struct{}, 1), table: table{journal: noJournal{}, rows: map[subject][]*row{}}}
+}
+
+// SetPolicy replaces the policy. It must precede the first loss.
+func (l *Ledger) SetPolicy(p Policy) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.policy = p
+}
+
+// Policy returns the current policy.
+func (l *Ledger) Policy() Policy {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.policy
+}
+
+// unlock ends a critical section that may have added or removed stops.
+func (l *Ledger) unlock() {
+	l.countStopsLocked()
+	l.mu.Unlock()
+}
+
+func (l *Ledger) countStopsLocked() {
+	l.stopCount.Store(int64(len(l.table.rows[subject{scope: ScopeStop}])))
 }
 
 // Version changes with each loss. It is 0 until the first.
 func (l *Ledger) Version() uint64 { return l.serial.Load() }
 
+// Kind is what an Incident has lost.
+type Kind uint8
+
+const (
+	// Names is a change of directory entries, or of attributes other than the size.
+	Names Kind = iota
+	// Data is a change of a file's content, which concerns every user of that file.
+	Data
+)
+
 // Incident is a lost change.
 type Incident struct {
+	Kind Kind
 	// Inodes are those that it would have changed.
 	Inodes []cfs.Ino
-	// Data is set if it is a change of a file, which concerns every user of that file. A change of
-	// names concerns only the Writers.
-	Data bool
-	// Dirs are the directories in which a marker could follow it, from the lowest up.
-	Dirs []cfs.Ino
-	// Closed is set if no descriptor is left to report the loss. The Writers' markers then fail in
-	// every directory.
-	Closed bool
 	// Writers is empty if they are unknown.
 	Writers []Writer
-	// Cause is nil if it was lost with an earlier process.
-	Cause error
+	Cause   error
 }
 
-// Record adds a loss, which no job knows of yet.
+// Record adds a loss, and stops the jobs of its writers.
 func (l *Ledger) Record(in Incident) {
+	if len(in.Writers) == 0 {
+		in.Writers = []Writer{{}}
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	e := Entry{Serial: l.serial.Add(1), Ticks: Ticks(), At: time.Now(), Cause: in.Cause}
-	put := func(k Key, parent cfs.Ino) {
+	e := Entry{Serial: l.Version() + 1, Ticks: Ticks(), At: time.Now(), Cause: in.Cause}
+	put := func(scope Scope, i cfs.Ino, w Writer) {
 		e := e
-		e.Key, e.Parent = k, parent
-		if old := l.table.get(k); old != nil {
+		e.Key = Key{scope, uint64(i), w}
+		if old := l.table.get(e.Key); old != nil {
 			e.Incomplete, e.MtimeNS = old.Incomplete, old.MtimeNS
 		}
 		l.table.put(e)
 	}
-	if len(in.Writers) == 0 {
-		in.Writers = []Writer{{}}
-	}
-	put(Key{ScopeMount, 0, cfs.UserOf(0)}, 0) // Root syncs on behalf of all users.
 	for _, w := range in.Writers {
-		put(Key{ScopeMount, 0, w.User}, 0)
+		if l.policy != StopNobody {
+			l.stopLocked(w, e)
+		}
 		for _, i := range in.Inodes {
-			if in.Data {
-				put(Key{ScopeInode, uint64(i), cfs.AnyUser}, 0)
-				continue
+			if l.policy != StopNobody {
+				put(ScopeLostBy, i, w)
 			}
-			put(Key{ScopeInode, uint64(i), w.User}, 0)
-			if in.Cause != nil {
-				put(Key{ScopeNames, uint64(i), w.User}, 0)
+			if in.Kind == Names {
+				put(ScopeNames, i, Writer{User: w.User})
+			} else if l.policy == StopJobs {
+				put(ScopeFile, i, Writer{})
 			}
-		}
-		var parent cfs.Ino
-		for _, dir := range slices.Backward(in.Dirs) {
-			put(Key{ScopeDir, uint64(dir), w.User}, parent)
-			parent = dir
-		}
-		if in.Closed || len(in.Dirs) > 0 {
-			put(Key{ScopeDir, 0, w.User}, 0)
-		}
-		if in.Closed && w.isKnown() {
-			put(Key{ScopeWriter, uint64(w.Group), w.User}, 0)
-		} else if in.Closed {
-			put(Key{ScopeWriter, 0, w.User}, 0)
 		}
 	}
+	// The version comes last. A caller reads it before its Check, and must not see the new version
+	// without the stop.
+	l.countStopsLocked()
+	l.serial.Store(e.Serial)
 }
 
-// NamesLost returns the cause of a loss of a user's change to an inode's name or entries since a
-// time, even if a job has had its error. After very many losses it may return that of another
-// inode.
+// NamesLost returns the cause of a loss of a user's change to an inode's name, entries or
+// attributes since a time, even if it has been cleared. After very many losses it may return that
+// of another inode.
 func (l *Ledger) NamesLost(u cfs.User, i cfs.Ino, since time.Time) error {
-	for _, r := range slices.Concat(l.concerning(u, ScopeNames, uint64(i)), l.concerning(u, ScopeNames, 0)) {
-		if r.Cause != nil && !r.At.Before(since) {
-			return r.Cause
-		}
-	}
-	return nil
-}
-
-// concerning is table.concerning for a caller that does not hold the mutex.
-func (l *Ledger) concerning(u cfs.User, scope Scope, id uint64) []*row {
 	if l.Version() == 0 {
 		return nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.table.concerning(u, scope, id)
-}
-
-// Has reports whether an inode has lost a change.
-func (l *Ledger) Has(i cfs.Ino) bool {
-	return len(l.concerning(cfs.AnyUser, ScopeInode, uint64(i))) > 0
-}
-
-// Incomplete reports whether a file has lost data and had never been synced, and returns its mtime
-// at that time.
-func (l *Ledger) Incomplete(i cfs.Ino) (mtimeNS int64, incomplete bool) {
-	for _, r := range l.concerning(cfs.AnyUser, ScopeInode, uint64(i)) {
-		if r.Incomplete {
-			return r.MtimeNS, true
+	for _, r := range slices.Concat(l.table.of(ScopeNames, uint64(i)), l.table.of(ScopeNames, 0)) {
+		if r.User.MayBe(u) && r.Cause != nil && !r.At.Before(since) {
+			return r.Cause
 		}
 	}
-	return 0, false
-}
-
-// SetIncomplete sets the results of Incomplete for a file whose loss has been recorded.
-func (l *Ledger) SetIncomplete(i cfs.Ino, mtimeNS int64, incomplete bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if r := l.table.get(Key{Scope: ScopeInode, ID: uint64(i)}); r != nil {
-		e := r.Entry
-		e.MtimeNS, e.Incomplete = mtimeNS, incomplete
-		l.table.put(e)
-	}
-}
-
-// Forget ends the loss of a file that has been emptied or deleted.
-func (l *Ledger) Forget(i cfs.Ino) {
-	if l.Version() == 0 {
-		return
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, r := range l.table.concerning(cfs.AnyUser, ScopeInode, uint64(i)) {
-		l.table.remove(r)
-	}
+	return nil
 }
 
 // Entries returns all entries, oldest first.
@@ -161,9 +139,7 @@ func (l *Ledger) Entries() (entries []Entry) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, r := range l.table.all() {
-		e := r.Entry
-		e.Seen = slices.Sorted(maps.Keys(r.seen))
-		entries = append(entries, e)
+		entries = append(entries, r.Entry)
 	}
 	return entries
 }
@@ -171,21 +147,14 @@ func (l *Ledger) Entries() (entries []Entry) {
 // Load adds the entries of a predecessor, apart from those that the ledger already has.
 func (l *Ledger) Load(entries []Entry) {
 	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, e := range entries {
-		if old := l.table.get(e.Key); e.Scope >= scopes || old != nil && old.Serial >= e.Serial {
-			continue
-		}
-		l.serial.Store(max(l.serial.Load(), e.Serial, 1))
-		l.table.put(e)
-		if e.Scope != ScopeDir || e.ID != 0 {
-			continue
-		}
-		// Release 0.4.0 lists the jobs here that know of all losses.
-		for _, job := range e.Seen {
-			l.table.put(Entry{Key: Key{ScopeTold, uint64(job), e.User}, Serial: e.Serial})
+	defer l.unlock()
+	for _, e := range upgrade(entries) {
+		if l.table.get(e.Key) == nil {
+			l.serial.Store(max(l.serial.Load(), e.Serial, 1))
+			l.table.put(e)
 		}
 	}
+	l.signalStopsLocked()
 }
 
 // SetJournal records the current and all later entries in j.
@@ -195,8 +164,5 @@ func (l *Ledger) SetJournal(j Journal) {
 	l.table.journal = j
 	for _, r := range l.table.all() {
 		r.record = j.AddLoss(&r.Entry)
-		for job := range r.seen {
-			r.seen[job] = j.AddSeen(r.record, job)
-		}
 	}
 }

@@ -1,131 +1,221 @@
 package loss
 
 import (
+	"encoding/json"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/testkit"
 )
 
-// A file in run/out is lost.
-const file, out, run, elsewhere cfs.Ino = 10, 11, 12, 13
+const file, dir cfs.Ino = 10, 11
 
 var (
-	writer     = Writer{cfs.UserOf(1001), 7}
-	script     = Process{writer, 100}
-	monitor    = Process{writer, 101}
-	otherGroup = Process{Writer{writer.User, 8}, 102}
-	otherUser  = Process{Writer{cfs.UserOf(1002), writer.Group}, 103}
-	newLogin   = Process{writer, LaterSessions}
-	hidden     = Process{ID: HiddenJobs}
+	root, alice, bob = cfs.UserOf(0), cfs.UserOf(1001), cfs.UserOf(1002)
+
+	login     = Writer{alice, 7, 70}
+	nextLogin = Writer{alice, 8, 80}
+	step      = Writer{alice, 9, BatchJob | 90}
 )
 
-func loseFile(l *Ledger, writers ...Writer) {
-	l.Record(Incident{Inodes: []cfs.Ino{file}, Data: true, Dirs: []cfs.Ino{out, run}, Closed: true, Writers: writers, Cause: cfs.Superseded})
+func as(u cfs.User, w Writer) Writer {
+	w.User = u
+	return w
 }
 
-type step struct {
-	by    Process
-	call  Call
-	ino   cfs.Ino
-	fails bool
+// caller is a process that has started after the loss.
+type caller struct {
+	Process
+	origin Origin
 }
 
-func play(t *testing.T, l *Ledger, steps []step) {
-	t.Helper()
-	for i, s := range steps {
-		if s.call == NewName && l.RefusesName(s.by, s.ino) != s.fails {
-			t.Errorf("step %d: RefusesName returned %t", i, !s.fails)
-		}
-		if err := l.Check(s.by, s.call, s.ino); (cfs.KindOf(err) == cfs.IO) != s.fails {
-			t.Errorf("step %d (%+v) returned %v", i, s, err)
+func (c caller) Origin(uint64) Origin { return c.origin }
+
+func child(parent, w Writer) Caller { return caller{Process{w}, Origin{Writer: parent}} }
+func orphan(w Writer) Caller        { return caller{Process{w}, Origin{w, true}} }
+
+func lose(l *Ledger, writers ...Writer) {
+	l.Record(Incident{Kind: Data, Inodes: []cfs.Ino{file}, Writers: writers, Cause: cfs.Superseded})
+}
+
+func isStopped(l *Ledger, w Writer) bool { return cfs.KindOf(l.Check(Process{w})) == cfs.IO }
+
+func TestWhoBelongsToAStoppedJob(t *testing.T) {
+	server, hidden := as(root, login), Writer{User: alice}
+	for _, c := range []struct {
+		name    string
+		writer  Writer
+		state   JobState
+		caller  Caller
+		stopped bool
+	}{
+		{"the writer", login, Running, Process{login}, true},
+		{"its child", login, Running, child(login, login), true},
+		{"its child under sudo", login, Running, child(login, server), true},
+		{"its child in a new group", login, Running, child(login, nextLogin), true},
+		{"an orphan in its group", login, Running, orphan(login), true},
+		{"another user in its group", login, Running, Process{as(bob, login)}, false},
+		{"another login", login, Running, Process{nextLogin}, false},
+		{"a new SMB connection", login, Running, child(server, login), false},
+		{"a restarted service", login, Running, orphan(Writer{alice, 7, 71}), false},
+		{"a hidden caller of its user", login, Running, Process{hidden}, false},
+		{"a writer of a released daemon", Writer{alice, 7, 0}, Running, Process{login}, true},
+
+		{"a process that acts as the user again", login, Dormant, Process{login}, true},
+		{"a later job's orphan", login, Dormant, orphan(login), false},
+
+		{"root's child", server, Running, child(server, server), true},
+		{"a login that root starts", server, Running, child(server, login), false},
+		{"a container that root starts", server, Running, child(server, as(root, nextLogin)), false},
+
+		{"a later step", step, Running, child(server, Writer{alice, 10, step.Instance}), true},
+		{"root in the batch job", step, Running, Process{as(root, step)}, true},
+		{"the requeued job", step, Running, Process{Writer{alice, 9, BatchJob | 91}}, false},
+
+		{"the group of an ID-mapped writer", as(cfs.AnyUser, login), Running, child(server, as(cfs.AnyUser, login)), true},
+		{"another ID-mapped group", as(cfs.AnyUser, login), Running, Process{as(cfs.AnyUser, nextLogin)}, false},
+
+		{"a hidden caller", hidden, Running, Process{hidden}, true},
+		{"another user's hidden caller", hidden, Running, Process{as(bob, hidden)}, false},
+		{"a visible process of a hidden writer's user", hidden, Running, Process{login}, false},
+
+		{"any running process, without a writer", Writer{}, Running, Process{as(bob, nextLogin)}, true},
+		{"its child, without a writer", Writer{}, Running, child(login, login), true},
+		{"a hidden caller, without a writer", Writer{}, Running, Process{hidden}, true},
+		{"a new login, without a writer", Writer{}, Running, child(server, nextLogin), false},
+		{"a new service, without a writer", Writer{}, Running, orphan(nextLogin), false},
+	} {
+		l := NewLedger(StopJobs)
+		lose(l, c.writer)
+		l.SetJobState(l.Stops(cfs.AnyUser)[0], c.state)
+		for attempt := range 3 { // No call uses the error up.
+			if err := l.Check(c.caller); (cfs.KindOf(err) == cfs.IO) != c.stopped {
+				t.Errorf("%s, attempt %d: got %v", c.name, attempt, err)
+			}
 		}
 	}
 }
 
-func TestEachJobOfTheWriterGetsOneError(t *testing.T) {
-	l := NewLedger()
+func TestPolicyDecidesForUnnamedCallers(t *testing.T) {
+	for policy, stopped := range map[Policy]bool{StopNobody: false, StopClient: true, StopJobs: false} {
+		l := NewLedger(policy)
+		lose(l)
+		if err := l.Check(CallerOf(t.Context())); (err != nil) != stopped {
+			t.Errorf("policy %d: got %v", policy, err)
+		}
+	}
+}
+
+func TestClearFreesOnlyTheOwnersJobsAndFiles(t *testing.T) {
+	l, bobs := NewLedger(StopJobs), as(bob, nextLogin)
+	var settled []cfs.Ino
+	l.OnSettled = func(i cfs.Ino) { settled = append(settled, i) }
+	lose(l, login)
+	l.Record(Incident{Kind: Data, Inodes: []cfs.Ino{file + 10}, Writers: []Writer{bobs}})
+	l.Record(Incident{Kind: Data, Inodes: []cfs.Ino{file + 20}, Writers: []Writer{login}})
+	l.SetIncomplete(file+20, 5)
+	for _, i := range []cfs.Ino{file, file + 10, file + 20, file + 30} {
+		l.AddNote(Note{Ino: i, Path: "/f"})
+	}
+
+	files := l.Clear(alice, func(w Writer) bool { return w.User == alice })
+	if isStopped(l, login) || !isStopped(l, bobs) || l.StoppedJobs() != 1 {
+		t.Errorf("these jobs are stopped: %+v", l.Stops(cfs.AnyUser))
+	}
+	if got := l.Files(cfs.AnyUser); files != 1 || !slices.Equal(got, []cfs.Ino{file + 10, file + 20}) || !slices.Equal(settled, []cfs.Ino{file}) {
+		t.Errorf("freed %d files, settled %v, and left %v", files, settled, got)
+	}
+	if notes, _ := l.Notes(); len(notes) != 2 {
+		t.Errorf("the notes are %+v", notes)
+	}
+}
+
+func TestEachUserClearsTheStopOfAnUnknownWriter(t *testing.T) {
+	l := NewLedger(StopJobs)
 	for range 2 {
-		loseFile(l, writer)
-		play(t, l, []step{
-			{otherUser, NewName, out, false},
-			{otherUser, SyncFS, 0, false},
-			{otherUser, Publish, file, true},
-			{newLogin, NewName, out, false},
-			{otherGroup, NewName, elsewhere, false},
-			{otherGroup, NewName, run, true},
-			{monitor, Publish, file, true},
-			{monitor, NewName, out, false},
-			{script, RemoveName, out, false},
-			{script, NewName, elsewhere, true},
-			{script, NewName, out, false},
-			{script, Publish, file, true},
-			{script, Publish, file, false},
-		})
+		lose(l)
+		if !isStopped(l, login) {
+			t.Error("an earlier clearance covers a new loss")
+		}
+		l.Clear(alice, func(Writer) bool { return false })
+		if isStopped(l, login) || !isStopped(l, as(bob, login)) {
+			t.Errorf("stopped: the user who cleared it: %t; another: %t", isStopped(l, login), isStopped(l, as(bob, login)))
+		}
 	}
 }
 
-// A script runs its last step under setsid(1).
-func TestDetachedStepBelongsToItsJob(t *testing.T) {
-	detached, known, unknown := Process{writer, script.ID | Detached}, NewLedger(), NewLedger()
-	loseFile(known, writer)
-	play(t, known, []step{
-		{detached, NewName, elsewhere, true},
-		{detached, NewName, out, false},
-		{script, NewName, out, false},
-	})
-	loseFile(unknown)
-	play(t, unknown, []step{
-		{detached, NewName, out, false},
-		{script, NewName, out, true},
-	})
+func TestEmptiedFileLeavesItsJobStopped(t *testing.T) {
+	l := NewLedger(StopJobs)
+	lose(l, login)
+	if l.CheckFile(file) == nil {
+		t.Error("the file is not refused")
+	}
+	l.Forget(file)
+	if err := l.CheckFile(file); err != nil || !isStopped(l, login) {
+		t.Errorf("the file has %v; the job is stopped: %t", err, isStopped(l, login))
+	}
 }
 
-func TestLossWithoutAWriterGuardsItsDirectories(t *testing.T) {
-	l := NewLedger()
-	loseFile(l)
-	l.Record(Incident{Dirs: []cfs.Ino{elsewhere + 1}})
-	play(t, l, []step{
-		{script, NewName, elsewhere, false},
-		{otherUser, NewName, out, true},
-		{script, NewName, run, true},
-		{script, NewName, out, false},
-		{hidden, NewName, out, true},
-		{hidden, NewName, run, false},
-		{hidden, NewName, elsewhere + 1, true}, // It may be another job.
-	})
+func TestStaleSightingDoesNotEndANewerStop(t *testing.T) {
+	l := NewLedger(StopJobs)
+	lose(l, login)
+	stop := l.Stops(cfs.AnyUser)[0]
+	older := stop
+	older.Ticks--
+	l.SetJobState(older, Ended)
+	if !isStopped(l, login) {
+		t.Error("the stop has ended")
+	}
+	l.SetJobState(stop, Ended)
+	if isStopped(l, login) {
+		t.Error("the stop has outlived its job")
+	}
 }
 
-func TestCallsThatWaitedThroughTheLossFail(t *testing.T) {
-	testkit.Bubble(t, func(t *testing.T) {
-		known, unknown, start := NewLedger(), NewLedger(), time.Now()
-		time.Sleep(15 * time.Second)
-		loseFile(known, writer)
-		loseFile(unknown)
-		known.NoteQuery(start)
-		unknown.NoteQuery(start)
-		play(t, known, []step{{script, RemoveName, elsewhere, true}, {otherUser, RemoveName, elsewhere, false}, {otherGroup, NewName, elsewhere, false}})
-		play(t, unknown, []step{{hidden, NewName, elsewhere, true}, {hidden, NewName, elsewhere, true}})
-		time.Sleep(stallGrace)
-		play(t, known, []step{{script, RemoveName, elsewhere, false}, {script, NewName, elsewhere, true}})
-		play(t, unknown, []step{{hidden, NewName, elsewhere, false}})
-	})
-}
-
-func TestManyLossesDisplaceNoMarkerAndNoIncompleteFile(t *testing.T) {
-	l, start := NewLedger(), time.Now()
-	loseFile(l, writer)
-	l.SetIncomplete(file, 5, true)
-	l.Record(Incident{Inodes: []cfs.Ino{out}, Cause: cfs.NoSession})
-	many := make([]cfs.Ino, MaxEntries)
+func TestManyLossesDisplaceNoStopAndNoIncompleteFile(t *testing.T) {
+	l, start := NewLedger(StopJobs), time.Now()
+	lose(l, login)
+	l.SetIncomplete(file, 5)
+	l.Record(Incident{Inodes: []cfs.Ino{dir}, Writers: []Writer{login}, Cause: cfs.NoSession})
+	many := make([]cfs.Ino, MaxEntries/2+1)
 	for i := range many {
 		many[i] = cfs.Ino(1000 + i)
 	}
-	l.Record(Incident{Inodes: many, Data: true, Writers: []Writer{otherUser.Of}})
-	if _, incomplete := l.Incomplete(file); !incomplete || l.table.evictable > MaxEntries || !errors.Is(l.NamesLost(writer.User, out, start), cfs.NoSession) {
-		t.Errorf("incomplete: %t, with %d entries; lost names: %v", incomplete, l.table.evictable, l.NamesLost(writer.User, out, start))
+	l.Record(Incident{Kind: Data, Inodes: many, Writers: []Writer{as(bob, login)}})
+	if _, incomplete := l.Incomplete(file); !incomplete || l.table.evictable > MaxEntries || !isStopped(l, login) {
+		t.Errorf("incomplete: %t, with %d entries; stopped: %t", incomplete, l.table.evictable, isStopped(l, login))
 	}
-	play(t, l, []step{{script, NewName, elsewhere, true}})
+	if err := l.NamesLost(alice, dir, start); !errors.Is(err, cfs.NoSession) {
+		t.Errorf("lost names: %v", err)
+	}
+}
+
+// The entries are as releases 0.4.0 and 0.5.0 encode them.
+func TestLoadEntriesOfReleasedDaemons(t *testing.T) {
+	for _, c := range []struct {
+		name, entries string
+		login, other  bool // whether they are stopped
+		files         int
+	}{
+		{"a known writer", `{"Scope":3,"ID":7,"User":1002,"Serial":1},{"Scope":1,"ID":0,"User":1002,"Serial":1},{"Scope":0,"ID":10,"Serial":1}`, true, false, 1},
+		{"a file whose error was reported", `{"Scope":0,"ID":10,"Seen":[5]},{"Scope":0,"ID":11,"Seen":[5],"Incomplete":true}`, false, false, 1},
+		{"a directory", `{"Scope":0,"ID":10,"User":1002},{"Scope":2,"User":1002}`, false, false, 0},
+		{"an unknown writer", `{"Scope":3,"Serial":1}`, true, true, 0},
+		{"one whose error was reported", `{"Scope":3,"Serial":1},{"Scope":4,"ID":99,"User":1,"Serial":1}`, false, false, 0},
+		{"0.4.0", `{"Scope":1,"ID":11},{"Scope":1}`, true, true, 0},
+		{"0.4.0, reported", `{"Scope":1,"ID":11},{"Scope":1,"Seen":[5]}`, false, false, 0},
+		{"a scope of a later release", `{"Scope":200,"ID":10}`, false, false, 0},
+	} {
+		var entries []Entry
+		if err := json.Unmarshal([]byte("["+c.entries+"]"), &entries); err != nil {
+			t.Fatal(err)
+		}
+		l := NewLedger(StopJobs)
+		l.Load(entries)
+		if isStopped(l, login) != c.login || isStopped(l, as(bob, nextLogin)) != c.other || len(l.Files(cfs.AnyUser)) != c.files {
+			t.Errorf("%s: the ledger has %+v", c.name, l.Entries())
+		}
+	}
 }

@@ -42,11 +42,16 @@ const (
 	QuotaCommand     Command = 3<<30 | quotaBytes<<16 | 0xCF54
 	SyncCommand      Command = 0xCF55
 	StatsCommand     Command = 3<<30 | statsBytes<<16 | 0xCF56
+	LossesCommand    Command = 3<<30 | lossesBytes<<16 | 0xCF57
 )
 
 // Valid reports whether c is one of the commands.
 func (c Command) Valid() bool {
-	return c == InfoCommand || c == LookupCommand || c == SnapshotsCommand || c == QuotaCommand || c == SyncCommand || c == StatsCommand
+	switch c {
+	case InfoCommand, LookupCommand, SnapshotsCommand, QuotaCommand, SyncCommand, StatsCommand, LossesCommand:
+		return true
+	}
+	return false
 }
 
 // Size returns the size of the command's argument. The encoders need a buffer of that size.

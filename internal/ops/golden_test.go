@@ -97,7 +97,6 @@ func answers(c *cfs.Command, op *cfs.Op) []string {
 		fmt.Sprint("leader's fields: ", HasLeaderFields(op)),
 		fmt.Sprint("alone: ", MustBeAlone(op)),
 		"names: " + effects[Names(op)],
-		"new name in: " + inodeNames[DirOfNewName(op)],
 		"claims lease of: " + inodeNames[leased],
 		fmt.Sprint("keeps content: ", KeepsContent(op)),
 		fmt.Sprint("replaces blindly: ", ReplacesBlindly(c, op)),

@@ -41,17 +41,6 @@ func Names(op *cfs.Op) NameEffect {
 	return rowOf(op.Kind).names
 }
 
-// DirOfNewName returns the directory to which an operation adds a name, or 0.
-func DirOfNewName(op *cfs.Op) cfs.Ino {
-	switch effect := rowOf(op.Kind).names; {
-	case effect == MovesName:
-		return op.NewDir
-	case effect == AddsName && op.Name != "":
-		return op.Dir
-	}
-	return 0
-}
-
 // KeepsContent reports whether an operation leaves the bytes and the size of op.Ino as they are.
 func KeepsContent(op *cfs.Op) bool { return rowOf(op.Kind).keepsContent.holds(op) }
 

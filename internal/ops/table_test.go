@@ -36,7 +36,7 @@ func TestLookupsDoNotAllocate(t *testing.T) {
 		for op.Kind = range allKinds {
 			onStack := *op // Callers pass the address of a copy, which must not escape.
 			_, _, _, _ = OnReadOnlySite(&onStack), OnReadOnlyGrant(&onStack), OnFullDisk(&onStack), OnFencedUser(&onStack)
-			_, _, _, _ = HasLeaderFields(&onStack), MustBeAlone(&onStack), Names(&onStack), DirOfNewName(&onStack)
+			_, _, _ = HasLeaderFields(&onStack), MustBeAlone(&onStack), Names(&onStack)
 			_, _, _, _ = KeepsContent(&onStack), EndsOrphan(&onStack), ReplacesBlindly(c, &onStack), LevelFor(op, cfs.LevelBase)
 		}
 	})

@@ -21,18 +21,14 @@ func (p JobPatterns) JobName(cgroups string) string {
 	for line := range strings.Lines(cgroups) {
 		_, rest, _ := strings.Cut(strings.TrimSuffix(line, "\n"), ":")
 		_, path, _ := strings.Cut(rest, ":")
-		// A daemon in a control group namespace sees the machine's root as a chain of "..".
-		fromRoot := path
-		for strings.HasPrefix(fromRoot, "/../") {
-			fromRoot = fromRoot[len("/.."):]
-		}
-		if job := p.batchJob(fromRoot); job != "" {
+		fromRoot := fromMachineRoot(path)
+		if job, _ := p.batchJob(fromRoot); job != "" {
 			return shortened(job)
 		}
 		if name, inside := podOf(fromRoot); name != "" {
 			pod = cmp.Or(pod, name)
 			// A container may create any group, so its jobs must not get the names of the machine's.
-			if job := p.batchJob(inside); job != "" {
+			if job, _ := p.batchJob(inside); job != "" {
 				jobInPod = name + "/" + job
 			}
 		} else if name := unitOf(path); name != "" {
@@ -46,6 +42,15 @@ func (p JobPatterns) JobName(cgroups string) string {
 		other = "cgroup:" + other
 	}
 	return shortened(cmp.Or(jobInPod, pod, unit, other, OtherJobs))
+}
+
+// fromMachineRoot removes the chain of ".." as which a daemon in a control group namespace sees the
+// machine's root.
+func fromMachineRoot(path string) string {
+	for strings.HasPrefix(path, "/../") {
+		path = path[len("/.."):]
+	}
+	return path
 }
 
 // podOf returns the name of the pod that a control group belongs to, or "", and the group's path

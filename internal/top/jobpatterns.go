@@ -93,10 +93,11 @@ func parseJobPattern(item string) (jobPattern, error) {
 // inUserSlice reports whether a control group is where systemd lets users create their own.
 func inUserSlice(path string) bool { return strings.HasPrefix(path, "/user.slice/") }
 
-// batchJob returns the name of the batch job that a control group belongs to, or "".
-func (p JobPatterns) batchJob(path string) string {
+// batchJob returns the name of the batch job that a control group belongs to, or "", and the part
+// of the path below the job's own group.
+func (p JobPatterns) batchJob(path string) (name, below string) {
 	if inUserSlice(path) {
-		return ""
+		return "", ""
 	}
 	for _, patterns := range [...][]jobPattern{p.site, builtInPatterns} {
 		for _, pattern := range patterns {
@@ -104,11 +105,11 @@ func (p JobPatterns) batchJob(path string) string {
 				continue
 			}
 			if m := pattern.path.FindStringSubmatch(path); m != nil {
-				return pattern.scheduler + ":" + m[1]
+				return pattern.scheduler + ":" + m[1], path[len(strings.TrimSuffix(m[0], "/")):]
 			}
 		}
 	}
-	return ""
+	return "", ""
 }
 
 // OtherName returns the name that a job may have on a mount instead, because its scheduler has two

@@ -53,14 +53,16 @@ func TestWhatBreaksAClaim(t *testing.T) {
 		rival  func(*outage) []cfs.Op
 		fences bool
 	}{
-		"removal":             {func(o *outage) []cfs.Op { return []cfs.Op{o.unlinking("lock")} }, false},
-		"another name":        {func(o *outage) []cfs.Op { return []cfs.Op{o.unlinking("lock"), o.creation("other")} }, false},
-		"creation":            {func(o *outage) []cfs.Op { return []cfs.Op{o.unlinking("lock"), o.creation("lock")} }, true},
-		"creation by link":    {func(o *outage) []cfs.Op { return []cfs.Op{o.unlinking("lock"), link(o)} }, true},
-		"creation by rename":  {func(o *outage) []cfs.Op { return []cfs.Op{o.unlinking("lock"), o.renaming("f", "lock")} }, true},
-		"taken, then dropped": {func(o *outage) []cfs.Op { return []cfs.Op{o.unlinking("lock"), o.creation("lock"), o.unlinking("lock")} }, true},
-		"replacement":         {func(o *outage) []cfs.Op { return []cfs.Op{o.renaming("f", "lock")} }, true},
-		"rename away":         {func(o *outage) []cfs.Op { return []cfs.Op{o.renaming("lock", "stale")} }, true},
+		"removal":            {func(o *outage) []cfs.Op { return []cfs.Op{o.unlinking("lock")} }, false},
+		"another name":       {func(o *outage) []cfs.Op { return []cfs.Op{o.unlinking("lock"), o.creation("other")} }, false},
+		"creation":           {func(o *outage) []cfs.Op { return []cfs.Op{o.unlinking("lock"), o.creation("lock")} }, true},
+		"creation by link":   {func(o *outage) []cfs.Op { return []cfs.Op{o.unlinking("lock"), link(o)} }, true},
+		"creation by rename": {func(o *outage) []cfs.Op { return []cfs.Op{o.unlinking("lock"), o.renaming("f", "lock")} }, true},
+		"taken, then dropped": {func(o *outage) []cfs.Op {
+			return []cfs.Op{o.unlinking("lock"), o.creation("lock"), o.unlinking("lock")}
+		}, true},
+		"replacement": {func(o *outage) []cfs.Op { return []cfs.Op{o.renaming("f", "lock")} }, true},
+		"rename away": {func(o *outage) []cfs.Op { return []cfs.Op{o.renaming("lock", "stale")} }, true},
 	} {
 		// The rival may act before the leader has noticed the silence.
 		for before := range 4 {

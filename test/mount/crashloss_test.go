@@ -1,18 +1,17 @@
 package mount
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"regexp"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/internal/mountctl"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/test/internal/harness"
@@ -20,17 +19,7 @@ import (
 
 // startJob starts a shell, and returns a function that reports whether a command succeeds in it.
 func startJob(t *testing.T) (succeeds func(format string, args ...any) bool) {
-	cmd := exec.Command("sh")
-	cmd.Stderr = t.Output()
-	in, inErr := cmd.StdinPipe()
-	out, outErr := cmd.StdoutPipe()
-	must(t, errors.Join(inErr, outErr, cmd.Start()))
-	t.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
-	statuses := bufio.NewScanner(out)
-	return func(format string, args ...any) bool {
-		fmt.Fprintf(in, "("+format+") >&2; echo $?\n", args...)
-		return statuses.Scan() && statuses.Text() == "0"
-	}
+	return startShell(t, nil).succeeds
 }
 
 func wantEIO(t *testing.T, what string, err error) {
@@ -38,13 +27,18 @@ func wantEIO(t *testing.T, what string, err error) {
 	posixcheck.WantErrno(t, what, err, unix.EIO)
 }
 
-// wantEIOOnce checks that a call fails, and then succeeds.
-func wantEIOOnce(t *testing.T, what string, call func() error) {
+// wantEIOTwice checks that no call uses an error up.
+func wantEIOTwice(t *testing.T, what string, call func() error) {
 	t.Helper()
 	wantEIO(t, what, call())
-	if err := call(); err != nil {
-		t.Errorf("%s fails twice: %v", what, err)
-	}
+	wantEIO(t, what+", again", call())
+}
+
+// clearLosses frees the jobs of a mount, as root.
+func clearLosses(t *testing.T, point string) {
+	t.Helper()
+	_, err := mountctl.Losses(posixcheck.Open(t, point, os.O_RDONLY, 0), mountctl.ClearLosses)
+	must(t, err)
 }
 
 func writeTo(t *testing.T, f *os.File, data []byte) {
@@ -68,7 +62,8 @@ func TestRecoveredMountReportsLosses(t *testing.T) {
 func loseClosedFiles(t *testing.T, c *cluster.Cluster, other string) {
 	must(t, errors.Join(os.Mkdir(other+"/apart", 0o755), os.Chmod(other+"/apart", 0o777)))
 	m, data := newRecoverable(t, c), posixcheck.Content(1, 1<<20)
-	second, takeOver, third, monitor, job := m.prepare(), m.prepare("--takeover"), m.prepare(), startJob(t), startJob(t)
+	second, takeOver, third, fourth := m.prepare(), m.prepare("--takeover"), m.prepare(), m.prepare()
+	monitor, job := startJob(t), startJob(t)
 	at := func(name string) string { return m.point + "/d/" + name }
 	must(t, os.Mkdir(at(""), 0o755))
 	dir, files := m.open("d", os.O_RDONLY), map[string]*os.File{}
@@ -96,16 +91,22 @@ func loseClosedFiles(t *testing.T, c *cluster.Cluster, other string) {
 	if !job("cd %s/apart && setpriv --reuid 1002 touch by-another-user", m.point) {
 		t.Error("another user's new name must not fail")
 	}
-	if job("touch %s/apart/done", m.point) || !job("touch %s/apart/done %s", m.point, at("done")) {
-		t.Error("the writer's new name must fail once, in any directory")
+	if job("touch %s/apart/done", m.point) || job("rm %s", at("whole")) {
+		t.Error("the writer's changes must fail, in any directory")
 	}
-	if monitor("sync %s", at("log")) || monitor("sync %s", at("")) || !monitor("sync %s %s", at("log"), at("")) {
-		t.Error("another job's fsync must fail once")
+	if monitor("setpriv --reuid 1002 sync %s", at("log")) || !monitor("setpriv --reuid 1002 sync %s %s", at("whole"), at("")) {
+		t.Error("another job's fsync must fail for a lost file alone")
 	}
-	wantEIOOnce(t, "fsync of the directory", dir.Sync)
-	wantEIOOnce(t, "fsync of a file that was to be replaced", func() error { return harness.SyncPath(at("config")) })
-	wantEIOOnce(t, "rename", func() error { return os.Rename(at("log2"), at("log3")) })
+	wantEIOTwice(t, "fsync of a file that was to be replaced", func() error { return harness.SyncPath(at("config")) })
 	for _, next := range []func(){func() {}, takeOver, func() { _ = m.signal(unix.SIGKILL); third() }} {
+		next()
+		wantEIOTwice(t, "fsync of the directory", dir.Sync)
+		wantEIOTwice(t, "fsync of a lost file", func() error { return harness.SyncPath(at("log2")) })
+		must(t, files["whole"].Sync())
+	}
+	clearLosses(t, m.point)
+	must(t, errors.Join(os.Rename(at("log2"), at("log3")), os.Link(at("log"), at("log4")), harness.SyncPath(at("config"))))
+	for _, next := range []func(){func() {}, func() { _ = m.signal(unix.SIGKILL); fourth() }} {
 		next()
 		_, err := os.ReadFile(at("new"))
 		wantEIO(t, "read of an incomplete file", err)
@@ -118,7 +119,6 @@ func loseClosedFiles(t *testing.T, c *cluster.Cluster, other string) {
 		harness.WantContent(t, at("log"), []byte("log"))
 		must(t, errors.Join(appending.Close(), files["whole"].Sync(), dir.Sync()))
 	}
-	wantEIOOnce(t, "link", func() error { return os.Link(at("log"), at("log4")) })
 
 	must(t, errors.Join(os.Remove(at("removed")), posixcheck.WriteFile(other+"/d/elsewhere", data)))
 	harness.WantContent(t, at("elsewhere"), data)
@@ -136,7 +136,7 @@ func loseOpenFiles(t *testing.T, c *cluster.Cluster, other string) {
 	writeTo(t, dirty, []byte("lost"))
 	_ = m.signal(unix.SIGKILL)
 	next()
-	wantEIOOnce(t, "mkdir", func() error { return os.Mkdir(m.point+"/later", 0o755) })
+	wantEIOTwice(t, "mkdir", func() error { return os.Mkdir(m.point+"/later", 0o755) })
 	writeTo(t, clean, []byte("after"))
 	must(t, clean.Close())
 	harness.WantContent(t, other+"/clean", []byte("before after"))
@@ -155,9 +155,10 @@ func losePassthroughFiles(t *testing.T, c *cluster.Cluster) {
 	next()
 	wantEIO(t, "close", synced.Close())
 	wantEIO(t, "close", unsynced.Close())
-	wantEIO(t, "rename", os.Rename(m.point+"/unsynced", m.point+"/published"))
-	wantEIO(t, "a second rename", os.Rename(m.point+"/unsynced", m.point+"/published"))
-	wantEIOOnce(t, "rename", func() error { return os.Rename(m.point+"/synced", m.point+"/published") })
+	wantEIOTwice(t, "rename", func() error { return os.Rename(m.point+"/synced", m.point+"/published") })
+	clearLosses(t, m.point)
+	wantEIOTwice(t, "rename of an incomplete file", func() error { return os.Rename(m.point+"/unsynced", m.point+"/published") })
+	must(t, os.Rename(m.point+"/synced", m.point+"/published"))
 }
 
 // lockKinds has a function for each kind of lock that sets or removes one without waiting.
@@ -203,6 +204,7 @@ func resumeLocks(t *testing.T, c *cluster.Cluster, other string, signal unix.Sig
 		_ = m.signal(signal)
 		next()
 	}
+	clearLosses(t, m.point)
 	for kind, lock := range lockKinds {
 		writeTo(t, files[kind+"unlock"], []byte("under the lock"))
 		for end, release := range map[string]func(*os.File) error{

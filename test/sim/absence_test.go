@@ -228,6 +228,8 @@ func TestLateUnlinkSparesNewerData(t *testing.T) {
 		j.comeBack(true)
 		j.wantEIO("fsync of the directory", j.SyncDir(within(callTimeout), j.dir))
 		j.want("first=newer", "second=data")
+		j.wantEIO("a later write", j.writeAndClose(within(callTimeout), j.dir, "first", []byte("newest")))
+		j.clearLosses(root)
 		j.site.must(j.writeAndClose(within(callTimeout), j.dir, "first", []byte("newest")))
 		j.want("first=newest", "second=data")
 	})

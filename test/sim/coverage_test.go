@@ -31,6 +31,7 @@ const (
 	replayedChange = "a mount replayed a change after an outage"
 	lostToConflict = "a mount lost a change to a conflict during an outage"
 	lostDependent  = "a mount dropped a change of names that followed lost data"
+	stoppedJob     = "a job that ignored its errors was stopped after a loss"
 	fencedMount    = "a mount was fenced during an outage"
 	fencedUser     = "a user was fenced during an outage, and the mount kept its session"
 )
@@ -76,6 +77,7 @@ var rarePaths = []string{
 	lostDependent,
 	fencedMount,
 	fencedUser,
+	stoppedJob,
 
 	"usable during a sync",
 }

@@ -42,7 +42,9 @@ type mount struct {
 	session cfs.SessionID // the first one
 	crashed atomic.Bool
 	losses  lossRecord
-	lastJob *orderJob // runs just before the fault "client crash"; may be nil
+	// staysStopped is set if nothing clears its losses after a failed step.
+	staysStopped bool
+	lastJob      *orderJob // runs just before the fault "client crash"; may be nil
 }
 
 func (s *site) newMount() *mount { return s.newMountWith(client.Config{}) }

@@ -63,6 +63,7 @@ type outage struct {
 	tempers     []temper // by mount
 	expired     []bool   // by an administrator, during the cut
 	tasks       []*task
+	careless    []*carelessJob
 	clock       atomic.Int64
 	cut, healed atomic.Int64 // by the clock; healed is the first port's return
 	length      time.Duration
@@ -81,6 +82,7 @@ func (s *site) newOutage() *outage {
 			cfg.RecoveryDir = recoveryDir(host.Machine)
 			return host.NewClient(t, cfg)
 		}, client.Config{}))
+		o.group[len(o.group)-1].staysStopped = true
 		o.tempers = append(o.tempers, pick(o.rng, harmless, conflicting, conflicting, fencing))
 	}
 	o.expired = make([]bool, len(o.group))
@@ -137,10 +139,11 @@ func (o *outage) play(wait func()) {
 	ctx := within(20 * time.Minute)
 	defer o.unmount()
 	o.prepareTasks(ctx)
+	o.prepareCarelessJobs(ctx)
 	var calls sync.WaitGroup
 	defer func() {
 		for _, t := range o.tasks {
-			t.finish(ctx)
+			t.finish(t.inJob(ctx))
 		}
 		if !o.unchecked.Load() {
 			o.verify(ctx)
@@ -154,9 +157,12 @@ func (o *outage) play(wait func()) {
 			delay := time.Duration(o.rng.Int64N(int64(jobSpread)))
 			calls.Go(func() {
 				time.Sleep(delay)
-				t.perform(ctx, mount, t.steps)
+				t.perform(t.inJob(ctx), mount, t.steps)
 			})
 		}
+	}
+	for _, j := range o.careless {
+		calls.Go(func() { j.run(ctx) })
 	}
 	// A later cut may find commits in flight.
 	time.Sleep(pick(o.rng, 0, 0, time.Duration(o.rng.Int64N(int64(jobSpread)))))
@@ -164,6 +170,9 @@ func (o *outage) play(wait func()) {
 	o.cut.Store(o.clock.Add(1))
 	for _, t := range o.tasks {
 		calls.Go(func() { t.compete(ctx) })
+	}
+	for _, j := range o.careless {
+		calls.Go(func() { j.compete(ctx) })
 	}
 	calls.Go(o.intervene)
 	wait()
@@ -247,7 +256,7 @@ func (o *outage) prepareTasks(ctx context.Context) {
 			t.cellBytes = min(t.cellBytes, 4096)
 		}
 		o.tasks = append(o.tasks, t)
-		ready.Go(func() { o.excuse(o.group[t.mount], t.prepare(ctx), "prepare "+t.name) })
+		ready.Go(func() { o.excuse(o.group[t.mount], t.prepare(t.inJob(ctx)), "prepare "+t.name) })
 	}
 	ready.Wait()
 }
@@ -275,7 +284,10 @@ func (t *task) pickRival() (string, taskRival) {
 		choices = map[string]taskRival{"create": competitors["create"], "replace": competitors["replace"]}
 	}
 	maps.DeleteFunc(choices, func(name string, _ taskRival) bool {
-		fences := slices.Contains(t.job.fences, name)
+		fences := slices.Contains(t.job.fences, name) && t.breaksClaim(name)
+		if name == "retake" && (len(t.steps) > 0 || !t.job.creates) {
+			return true // The model cannot place a job's step between two calls of a rival.
+		}
 		if name == "create" && t.contested && len(t.steps) > 0 { // One of the two claims fails.
 			return false
 		}
@@ -307,6 +319,11 @@ func (t *task) compete(ctx context.Context) {
 	}
 }
 
+// breaksClaim reports whether one of the nameRivals breaks a claim. Cleanup alone does not.
+func (t *task) breaksClaim(rival string) bool {
+	return rival != "unlink" || t.Level != 0 && t.Level < cfs.LevelSafeguards
+}
+
 // breaks returns the users of a mount whose locks or claims a rival may have broken during an
 // absence, and those for whom that is certain.
 func (o *outage) breaks(mount int) (may, must map[uint32]bool) {
@@ -322,7 +339,7 @@ func (o *outage) breaks(mount int) (may, must map[uint32]bool) {
 		if len(t.steps) > 0 {
 			claim = t.steps[0]
 		}
-		breaksClaim := len(t.job.fences) > 0 && r.breaks && t.job.creates
+		breaksClaim := len(t.job.fences) > 0 && r.breaks && t.job.creates && t.breaksClaim(r.what)
 		if r.tookLock || breaksClaim && (claim.start < cut || claim.end < healed || r.end > healed) {
 			may[t.user.UID] = true
 		}
@@ -392,6 +409,8 @@ func (o *outage) verify(ctx context.Context) {
 			step.saved = step.kind == writesCell && slices.ContainsFunc(t.steps[i:], func(later *taskStep) bool {
 				return (later == step || step.cell >= 0 && later.kind == writesCell && later.cell == step.cell) && t.isSaved(later)
 			})
+			// A program that links the library is one job, which another task's loss may have stopped.
+			step.refused = o.Library && cfs.KindOf(step.err) == cfs.IO && o.group[step.mount].client.Losses().StoppedJobs() > 0
 			if kind := cfs.KindOf(step.err); step.err != nil && !o.calm && kind != cfs.NoSession && o.excuses(step.err) {
 				o.unchecked.Store(true)
 			}
@@ -413,6 +432,12 @@ func (o *outage) verify(ctx context.Context) {
 	}
 	if o.calm {
 		o.checkReports()
+	}
+	for _, t := range o.tasks {
+		t.checkStop(ctx)
+	}
+	for _, j := range o.careless {
+		j.verify(ctx)
 	}
 }
 
@@ -564,7 +589,7 @@ func TestOutagesLoseOnlyConflicts(t *testing.T) {
 		for _, seconds := range []time.Duration{6, 15, 15, 15, 15, 15} {
 			r.sites[0].checkOutage(seconds * time.Second)
 		}
-		r.wantReached(replayedChange, lostToConflict)
+		r.wantReached(replayedChange, lostToConflict, stoppedJob)
 		r.sites[0].checkSessions()
 		r.sites[0].checkConsistency()
 	})

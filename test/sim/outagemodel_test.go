@@ -125,6 +125,7 @@ type taskStep struct {
 	// claims is set for a claim on x, and commits if the step is durable when it returns.
 	claims, commits bool
 	saved           bool // a recovery file has its data, or that of the job's next write to the cell
+	refused         bool // it has failed because its job was stopped by another task's loss
 	err             error
 }
 
@@ -144,6 +145,8 @@ type taskHistory struct {
 	steps   []*taskStep
 	rival   rivalCall
 	final   taskView
+	// mayHaveLost is set by outageHistory.check if some explanation has a lost or failed step.
+	mayHaveLost bool
 }
 
 // fence is what has become of a party's uncommitted changes as a whole.
@@ -257,7 +260,7 @@ func (o *outageHistory) reproduces(t *taskHistory, fates []fate, depends lossRul
 		mayDepend, _ := depends(step)
 		conflicts := t.rival.conflicts && !step.private && (!o.brief || step.err != nil)
 		follows := slices.Contains(fates[:i], lost) && (!possible || step.err != nil)
-		if !conflicts && !mayDepend && !follows && o.fences[step.party] == notFenced {
+		if !conflicts && !mayDepend && !follows && !step.refused && o.fences[step.party] == notFenced {
 			return false
 		}
 	}
@@ -310,6 +313,7 @@ func (o *outageHistory) check() (v verdict, _ error) {
 			return v, fmt.Errorf("no replay explains %s\nthe cut lasted from %d to %d, with the fences %v", t, o.cut, o.healed, o.fences)
 		}
 		for i, step := range t.steps {
+			t.mayHaveLost = t.mayHaveLost || step.err != nil || slices.ContainsFunc(all, func(fates []fate) bool { return fates[i] == lost })
 			_, dependent := depends(step)
 			switch {
 			case o.brief || step.kind >= closesFile || step.start < o.cut || step.end > o.healed || o.fences[step.party] != notFenced:

@@ -55,7 +55,7 @@ type taskJob struct {
 	fences []string
 }
 
-var nameRivals = []string{"create", "replace", "unlink", "rename"}
+var nameRivals = []string{"create", "replace", "unlink", "rename", "retake"}
 
 var taskJobs = map[string]taskJob{
 	"overwrite": {script: func(t *task, ctx context.Context) error { return t.openAndWrite(ctx, 0, t.hot, t.rng.IntN(5)) }},
@@ -391,6 +391,10 @@ var competitors = map[string]taskRival{
 			return err
 		}
 		return errors.Join(t.other.Rename(ctx, root, t.dir, "other", t.dir, "x", 0), t.other.SyncDir(ctx, t.dir))
+	},
+	"retake": func(t *task, ctx context.Context) error {
+		t.rival.effect = func(s *taskState) bool { *s.at('x'), s.changed = rivalFile, rivalFile; return true }
+		return errors.Join(t.other.Unlink(ctx, root, t.dir, "x"), t.other.writeFile(ctx, t.dir, "x", os.O_EXCL, nil))
 	},
 	"create": func(t *task, ctx context.Context) error {
 		err := t.other.writeFile(ctx, t.dir, "x", os.O_EXCL, nil)

@@ -263,6 +263,9 @@ func (r *run) note(m *mount, err error, format string, args ...any) {
 	r.t.Helper()
 	step := fmt.Sprintf(format, args...)
 	r.world.Log.Info("STEP "+step, "at", m.name, "err", err)
+	if err != nil && !m.staysStopped { // as a runner's hook does between two jobs
+		m.client.ClearLosses()
+	}
 	switch {
 	case err == nil:
 	case m.interrupted() && !errors.Is(err, errWrongContent):

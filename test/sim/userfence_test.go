@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/loss"
 )
 
 // The users of a shared mount.
@@ -61,15 +62,23 @@ func (j *awayJob) takeLock(name string) {
 	j.site.must(errors.Join(f.SetLock(within(callTimeout), wholeFile, true), f.Close(within(callTimeout))))
 }
 
-// wantMarker checks whether a user's next new name fails. The one after it must succeed.
-func (j *awayJob) wantMarker(user cfs.Cred, dir cfs.Ino, failsOnce bool) {
+// wantMarker checks whether a user's new names fail, and then clears that user's losses.
+func (j *awayJob) wantMarker(user cfs.Cred, dir cfs.Ino, stopped bool) {
 	mkdir := func() error {
 		return errorOf(j.Mkdir(within(callTimeout), user, dir, fmt.Sprint("done-", user.UID), 0o755))
 	}
-	if failsOnce {
+	for attempt := 0; stopped && attempt < 2; attempt++ {
 		j.wantEIO(fmt.Sprint("the marker of user ", user.UID), mkdir())
 	}
+	if stopped {
+		j.clearLosses(user)
+	}
 	j.site.must(mkdir())
+}
+
+func (j *awayJob) clearLosses(user cfs.Cred) {
+	u := cfs.UserOf(user.UID)
+	j.client.Losses().Clear(u, func(w loss.Writer) bool { return w.User == u })
 }
 
 func TestFenceCostsOnlyItsUser(t *testing.T) {

@@ -7015,6 +7015,7 @@ type Heartbeat struct {
 	MountRecovery     *MountRecovery         `protobuf:"bytes,40,opt,name=mount_recovery,json=mountRecovery,proto3" json:"mount_recovery,omitempty"`                // from a client, for some seconds after it has recovered a mount with losses
 	BackupsGiveWay    bool                   `protobuf:"varint,42,opt,name=backups_give_way,json=backupsGiveWay,proto3" json:"backups_give_way,omitempty"`          // from a server: it would replace the scheduled backups to free space
 	Use               *UseReport             `protobuf:"bytes,43,opt,name=use,proto3" json:"use,omitempty"`                                                         // from a client; absent from an older one
+	StoppedJobs       uint32                 `protobuf:"varint,44,opt,name=stopped_jobs,json=stoppedJobs,proto3" json:"stopped_jobs,omitempty"`                     // from a client: the running jobs that a loss has stopped
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -7236,6 +7237,13 @@ func (x *Heartbeat) GetUse() *UseReport {
 		return x.Use
 	}
 	return nil
+}
+
+func (x *Heartbeat) GetStoppedJobs() uint32 {
+	if x != nil {
+		return x.StoppedJobs
+	}
+	return 0
 }
 
 // MountRecovery counts what a mount lost with its daemon. If both are 0, the losses are unknown.
@@ -12180,8 +12188,9 @@ type SessionFault struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
 	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Unreachable   []uint32               `protobuf:"varint,3,rep,packed,name=unreachable,proto3" json:"unreachable,omitempty"`           // as in Heartbeat
-	OverdueIno    uint64                 `protobuf:"fixed64,4,opt,name=overdue_ino,json=overdueIno,proto3" json:"overdue_ino,omitempty"` // others are waiting for it to answer a recall of this inode
+	Unreachable   []uint32               `protobuf:"varint,3,rep,packed,name=unreachable,proto3" json:"unreachable,omitempty"`             // as in Heartbeat
+	OverdueIno    uint64                 `protobuf:"fixed64,4,opt,name=overdue_ino,json=overdueIno,proto3" json:"overdue_ino,omitempty"`   // others are waiting for it to answer a recall of this inode
+	StoppedJobs   uint32                 `protobuf:"varint,5,opt,name=stopped_jobs,json=stoppedJobs,proto3" json:"stopped_jobs,omitempty"` // as in Heartbeat
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12240,6 +12249,13 @@ func (x *SessionFault) GetUnreachable() []uint32 {
 func (x *SessionFault) GetOverdueIno() uint64 {
 	if x != nil {
 		return x.OverdueIno
+	}
+	return 0
+}
+
+func (x *SessionFault) GetStoppedJobs() uint32 {
+	if x != nil {
+		return x.StoppedJobs
 	}
 	return 0
 }
@@ -13095,7 +13111,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"changed_ns\x18\b \x01(\x10R\tchangedNs\x12,\n" +
 	"\x12reserve_free_bytes\x18\t \x01(\x04R\x10reserveFreeBytes\x124\n" +
 	"\x16reserve_capacity_bytes\x18\n" +
-	" \x01(\x04R\x14reserveCapacityBytes\"\xd0\b\n" +
+	" \x01(\x04R\x14reserveCapacityBytes\"\xf3\b\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12'\n" +
 	"\x04node\x18\x02 \x01(\v2\x13.claudefs.wire.NodeR\x04node\x12/\n" +
@@ -13127,7 +13143,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\fmapped_files\x18) \x03(\v2\x19.claudefs.wire.MappedFileR\vmappedFiles\x12C\n" +
 	"\x0emount_recovery\x18( \x01(\v2\x1c.claudefs.wire.MountRecoveryR\rmountRecovery\x12(\n" +
 	"\x10backups_give_way\x18* \x01(\bR\x0ebackupsGiveWay\x12*\n" +
-	"\x03use\x18+ \x01(\v2\x18.claudefs.wire.UseReportR\x03use\"O\n" +
+	"\x03use\x18+ \x01(\v2\x18.claudefs.wire.UseReportR\x03use\x12!\n" +
+	"\fstopped_jobs\x18, \x01(\rR\vstoppedJobs\"O\n" +
 	"\rMountRecovery\x12\x1f\n" +
 	"\vlost_inodes\x18\x01 \x01(\rR\n" +
 	"lostInodes\x12\x1d\n" +
@@ -13598,13 +13615,14 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x03len\x18\x04 \x01(\rR\x03len\"W\n" +
 	"\x0fListShardsReply\x120\n" +
 	"\x06shards\x18\x01 \x03(\v2\x18.claudefs.wire.ShardInfoR\x06shards\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\x7f\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\xa2\x01\n" +
 	"\fSessionFault\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12 \n" +
 	"\vunreachable\x18\x03 \x03(\rR\vunreachable\x12\x1f\n" +
 	"\voverdue_ino\x18\x04 \x01(\x06R\n" +
-	"overdueIno\"T\n" +
+	"overdueIno\x12!\n" +
+	"\fstopped_jobs\x18\x05 \x01(\rR\vstoppedJobs\"T\n" +
 	"\n" +
 	"FetchState\x12\x14\n" +
 	"\x05piece\x18\x01 \x01(\x04R\x05piece\x120\n" +

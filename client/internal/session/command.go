@@ -51,12 +51,7 @@ func (k *Command) check() error {
 
 // Submit is Begin and Finish. If the reply is cfs.NoSession, the caller must call Replace.
 func (m *Manager) Submit(ctx context.Context, s *Session, cred cfs.Cred, ops []cfs.Op) (*cfs.Reply, error) {
-	return m.SubmitGuarded(ctx, s, cred, ops, nil)
-}
-
-// SubmitGuarded is Submit with a Command.Guard.
-func (m *Manager) SubmitGuarded(ctx context.Context, s *Session, cred cfs.Cred, ops []cfs.Op, g Guard) (*cfs.Reply, error) {
-	k := Command{Guard: g}
+	var k Command
 	if err := m.Begin(ctx, &k, s, cred, ops); err != nil {
 		return nil, err
 	}

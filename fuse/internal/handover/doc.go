@@ -9,7 +9,10 @@
 // calls [ReadLog] and [Snapshot.Recover], which reclaims the locks and turns the changes into
 // the ledger. A handle that has lost writes or locks has no client file, and fails with EIO.
 //
-// Both ways result in a [Mount], from which package fuse restores its handles.
+// If the mount itself has ended, a [Trail] passes the log to the next one, which calls
+// [Snapshot.Inherit] for the losses alone.
+//
+// A takeover and a recovery result in a [Mount], from which package fuse restores its handles.
 //
 // Log.mu is a leaf: the client calls the log with its own mutexes held. So does the ledger.
 package handover

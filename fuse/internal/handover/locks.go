@@ -39,6 +39,9 @@ func (l *Log) AddHandleOwner(handle Slot, fh uint64, kind cfs.LockKind, owner ui
 // SetLocks implements client.Recorder. It adds the new locks before it removes the old ones, so
 // that a range that stays locked is always in the log.
 func (l *Log) SetLocks(i cfs.Ino, kind cfs.LockKind, owner uint64, held []cfs.Lock) {
+	if !l.IsForRecovery() {
+		return
+	}
 	l.update(func() {
 		add := func(r record) Slot {
 			slot := l.addLocked(r)

@@ -40,7 +40,8 @@ const (
 	// Arg: the backing ID. ID: the local inode of the backing file.
 	kindPin
 	// An uncommitted change. Mode: client.Pending, or 0 if it only names a writer. Extra: the
-	// loss.Writer, or 0.
+	// loss.Writer, or 0. ID: its Instance. Marked: it was sent in the header's session, as the command
+	// whose sequence number has Flags as its high bits and Arg as its low bits.
 	kindPending
 	// An owner that has locked through a handle. Mode: cfs.LockKind. ID: the handle. Extra: the owner.
 	kindHandleOwner
@@ -49,10 +50,10 @@ const (
 	// A lock. Mode: cfs.LockType. Arg: the slot of its kindLockOwner. ID and Extra: its first and
 	// last byte. Ino: the process ID.
 	kindLock
-	// A loss.Entry. Mode: its Scope. Marked: Incomplete. Arg: User. ID: Ticks. Ino: its ID.
-	// Extra: MtimeNS for an inode, and otherwise Serial.
+	// A loss.Entry. Mode: its Scope. Arg: User. The other fields depend on the scope; see AddLoss.
 	kindLoss
-	// A job that has seen a loss. Arg: the slot of the kindLoss. ID: the job.
+	// A job to which release 0.4.0 or 0.5.0 has reported a loss. Arg: the slot of the kindLoss.
+	// ID: the job.
 	kindReported
 )
 
@@ -132,9 +133,13 @@ type Slot uint32
 // takes a system call.
 type Log struct {
 	file *os.File
+	path string
+	// hasState is set if the mount can be recovered. Otherwise the log omits locks and readers.
+	hasState bool
 
 	mu      sync.Mutex
 	mapping []byte // maxLogBytes long; nil after Close
+	first   Slot   // after the header and the state
 	size    Slot   // of the file
 	limit   Slot   // maxLogBytes, except in tests
 	end     Slot   // of the slots that have been used
@@ -145,20 +150,26 @@ type Log struct {
 // CreateLog atomically replaces the log in dir. base is the mount's state without handles, and
 // populate adds the records that exist already. The caller must close the log.
 func CreateLog(dir string, base State, populate func(*Log)) (*Log, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	base.Locks = nil // They will have been served.
+	return createLog(filepath.Join(dir, logName), base.Encode(), populate)
+}
+
+// createLog creates a log with an encoded state. Without one, it serves only for Snapshot.Inherit.
+func createLog(path string, state []byte, populate func(*Log)) (*Log, error) {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return nil, err
 	}
-	path := filepath.Join(dir, logName)
 	f, err := os.OpenFile(path+".new", os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return nil, err
 	}
-	base.Locks = nil // They will have been served.
-	state := base.Encode()
 	var header [slotBytes]byte
 	record{Kind: kindHeader, Flags: flagComplete, Arg: uint32(len(state))}.put(header[:])
 	n, err := f.Write(slices.Concat(header[:], state, make([]byte, -len(state)&(slotBytes-1))))
-	l := &Log{file: f, size: Slot(n), end: Slot(n), limit: maxLogBytes, locks: map[lockOwner]*ownerSlots{}}
+	if err == nil { // The lock tells a Trail that the daemon is alive.
+		err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	}
+	l := &Log{file: f, path: path, hasState: len(state) > 0, first: Slot(n), size: Slot(n), end: Slot(n), limit: maxLogBytes, locks: map[lockOwner]*ownerSlots{}}
 	if err == nil {
 		l.mapping, err = unix.Mmap(int(f.Fd()), 0, maxLogBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	}
@@ -171,6 +182,9 @@ func CreateLog(dir string, base State, populate func(*Log)) (*Log, error) {
 	}
 	return l, nil
 }
+
+// IsForRecovery reports whether a successor may continue the mount with this log.
+func (l *Log) IsForRecovery() bool { return l != nil && l.hasState }
 
 // Close leaves the file as it is. Later calls record nothing.
 func (l *Log) Close() (err error) {
@@ -240,6 +254,9 @@ func (l *Log) set(slot, at Slot, value uint8) {
 
 // AddHandle records an open file. A successor treats a handle without a slot as lost.
 func (l *Log) AddHandle(fh uint64, ino cfs.Ino, flags uint32, mode kernel.IOMode, state HandleFlags, by loss.Writer) Slot {
+	if !l.IsForRecovery() && flags&unix.O_ACCMODE == unix.O_RDONLY {
+		return 0
+	}
 	return l.add(record{Kind: kindHandle, Marked: state != 0, Mode: uint8(mode), Flags: uint8(state), Arg: flags, ID: fh, Ino: ino, Extra: packWriter(by)})
 }
 
@@ -266,7 +283,7 @@ func (l *Log) AddPending(i cfs.Ino, p client.Pending) uint32 {
 
 // AddPendingBy is AddPending with the writer of the change.
 func (l *Log) AddPendingBy(i cfs.Ino, p client.Pending, w loss.Writer) uint32 {
-	return uint32(l.add(record{Kind: kindPending, Mode: uint8(p), Ino: i, Extra: packWriter(w)}))
+	return uint32(l.add(record{Kind: kindPending, Mode: uint8(p), Ino: i, ID: uint64(w.Instance), Extra: packWriter(w)}))
 }
 
 // SetPending implements client.Recorder.
@@ -278,9 +295,46 @@ func (l *Log) SetPending(id uint32, p client.Pending) {
 	}
 }
 
+// maxLoggedSeq is the highest sequence number that fits a record.
+const maxLoggedSeq = 1<<40 - 1
+
+// SetCommand sets the command that commits all changes of a record, or none if seq is 0.
+func (l *Log) SetCommand(id uint32, session cfs.SessionID, seq uint64) {
+	l.update(func() {
+		b := l.mapping[id:]
+		// The mark is cleared first and set last, because the process may die in between.
+		b[markedAt] = 0
+		if seq != 0 && seq <= maxLoggedSeq && session == l.sessionLocked() {
+			b[flagsAt] = uint8(seq >> 32)
+			binary.LittleEndian.PutUint32(b[argAt:], uint32(seq))
+			b[markedAt] = 1
+		}
+	})
+}
+
+// seq returns the sequence number that SetCommand has set, or 0.
+func (r record) seq() uint64 {
+	if !r.Marked {
+		return 0
+	}
+	return uint64(r.Flags)<<32 | uint64(r.Arg)
+}
+
+func (l *Log) sessionLocked() cfs.SessionID {
+	return cfs.SessionID(binary.LittleEndian.Uint64(l.mapping[idAt:]))
+}
+
 // SetSession implements client.Recorder.
 func (l *Log) SetSession(id cfs.SessionID, now time.Time) {
 	l.update(func() {
+		if id != l.sessionLocked() {
+			// The same sequence number in the new session would vouch for another command.
+			for slot := l.first; slot < l.end; slot += slotBytes {
+				if recordKind(l.mapping[slot]) == kindPending {
+					l.mapping[slot+markedAt] = 0
+				}
+			}
+		}
 		binary.LittleEndian.PutUint64(l.mapping[idAt:], uint64(id))
 		binary.LittleEndian.PutUint64(l.mapping[extraAt:], uint64(now.UnixNano()))
 	})
@@ -298,8 +352,8 @@ type Snapshot struct {
 
 	flags   uint8
 	aliveNS int64
-	base    *State
-	first   Slot // of records[0]
+	base    *State // nil if the mount could not be recovered
+	first   Slot   // of records[0]
 	records []record
 }
 
@@ -319,7 +373,15 @@ func (s *Snapshot) isComplete() bool { return s.flags&flagComplete != 0 }
 
 // ReadLog reads the log in dir. Its errors are of kind cfs.Invalid or cfs.Unsupported.
 func ReadLog(dir string) (*Snapshot, error) {
-	b, err := os.ReadFile(filepath.Join(dir, logName))
+	s, err := readLog(filepath.Join(dir, logName))
+	if err == nil && s.base == nil {
+		return nil, cfs.Errorf("handle log", cfs.Invalid, "the mount's state is missing")
+	}
+	return s, err
+}
+
+func readLog(path string) (*Snapshot, error) {
+	b, err := os.ReadFile(path)
 	if err != nil {
 		return nil, cfs.E("", cfs.Invalid, err)
 	}
@@ -334,9 +396,11 @@ func decodeLog(b []byte) (*Snapshot, error) {
 	if err != nil || header.Kind != kindHeader || first > int64(len(b)) || len(b) > maxLogBytes {
 		return nil, cfs.Errorf("handle log", cfs.Invalid, "invalid header, or size of %d bytes", len(b))
 	}
-	base, err := Decode(b[slotBytes:][:size])
-	if err != nil {
-		return nil, err
+	var base *State
+	if size > 0 {
+		if base, err = Decode(b[slotBytes:][:size]); err != nil {
+			return nil, err
+		}
 	}
 	s := &Snapshot{
 		Session: cfs.SessionID(header.ID), Committed: header.Marked, flags: header.Flags, aliveNS: int64(header.Extra),

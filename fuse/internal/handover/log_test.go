@@ -1,6 +1,7 @@
 package handover
 
 import (
+	"errors"
 	"maps"
 	"os"
 	"path/filepath"
@@ -37,7 +38,8 @@ func FuzzLog(f *testing.F) {
 	}
 	l.SetLocks(3, cfs.LockFlock, 8, []cfs.Lock{{Type: cfs.LockWrite}})
 	l.AddPending(3, client.PendingChange)
-	l.AddSeen(l.AddLoss(&loss.Entry{Key: loss.Key{Scope: loss.ScopeMount}}), 1)
+	l.SetCommand(l.AddPending(4, client.PendingChange), 7, 12)
+	l.add(record{Kind: kindReported, Arg: l.AddLoss(&loss.Entry{Key: loss.Key{Scope: loss.ScopeStop}}), ID: 1})
 	raw, err := os.ReadFile(path)
 	check(f, err)
 	f.Add(raw[:l.end])
@@ -46,8 +48,9 @@ func FuzzLog(f *testing.F) {
 		if err != nil {
 			return
 		}
-		loss.NewLedger().Load(got.Losses())
-		n := len(got.locks()) + len(got.handleOwners()) + len(got.Losses()) + len(got.pending())
+		loss.NewLedger(loss.StopJobs).Load(got.Losses())
+		got.IsEmpty()
+		n := len(got.locks()) + len(got.handleOwners()) + len(got.Losses()) + len(got.pending(nil))
 		if len(got.records)*slotBytes >= len(b) || n > len(got.records) {
 			t.Errorf("%d records and %d items in %d bytes", len(got.records), n, len(b))
 		}
@@ -61,7 +64,7 @@ func TestPendingChangesOfAnInodeAreCombined(t *testing.T) {
 	l.AddPending(3, client.PendingChange|client.PendingOrdered)
 	l.SetPending(l.AddPending(4, client.PendingChange), 0)
 	want := map[cfs.Ino]client.Pending{3: client.PendingChange | client.PendingData | client.PendingOrdered}
-	if got := read().pending(); !maps.Equal(got, want) {
+	if got := read().pending(nil); !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
@@ -116,49 +119,21 @@ func TestLocksAreReplacedAndExclusiveOnesComeFirst(t *testing.T) {
 	}
 }
 
-func TestLossesSurviveSuccessors(t *testing.T) {
-	const file, emptied, elsewhere = 3, 4, 9
-	writer := loss.Writer{User: cfs.UserOf(1001), Group: 7}
-	ledger := loss.NewLedger()
-	ledger.Record(loss.Incident{Inodes: []cfs.Ino{file, emptied}, Data: true, Closed: true, Writers: []loss.Writer{writer}})
-	ledger.SetIncomplete(file, -7, true)
-	for job := loss.Job(100); job < 103; job++ {
-		l, read, _ := newLog(t)
-		ledger.SetJournal(l)
-		if ledger.Check(loss.Process{Of: writer, ID: job}, loss.Publish, file) == nil {
-			t.Errorf("job %d got no error", job)
-		}
-		ledger.Forget(emptied)
-		ledger = loss.NewLedger()
-		ledger.Load(read().Losses())
-	}
-	if mtime, incomplete := ledger.Incomplete(file); mtime != -7 || !incomplete || ledger.Has(emptied) {
-		t.Errorf("got mtime %d, incomplete %t, and the emptied file: %t", mtime, incomplete, ledger.Has(emptied))
-	}
-	for job := loss.Job(100); job <= 103; job++ {
-		p := loss.Process{Of: writer, ID: job}
-		marker, sync := ledger.Check(p, loss.NewName, elsewhere), ledger.Check(p, loss.Publish, file)
-		if isNew := job == 103; (marker != nil) != isNew || (sync != nil) != isNew {
-			t.Errorf("job %d: the marker got %v, and fsync %v", job, marker, sync)
-		}
-	}
-}
-
 // Release 0.4.0 has neither users nor serial numbers, and lists the informed jobs under directory
 // 0.
 func TestLossesOfRelease040AreRead(t *testing.T) {
-	const dir, informed, uninformed = 3, 100, 101
 	l, read, _ := newLog(t)
-	l.add(record{Kind: kindLoss, Mode: 1, ID: 5, Ino: dir})
+	isStopped := func() bool {
+		ledger := loss.NewLedger(loss.StopJobs)
+		ledger.Load(read().Losses())
+		return ledger.Check(loss.Process{Of: loss.Writer{User: cfs.UserOf(1001), Group: 7}}) != nil
+	}
+	l.add(record{Kind: kindLoss, Mode: 1, ID: 5, Ino: 3})
 	all := l.add(record{Kind: kindLoss, Mode: 1, ID: 5})
-	l.add(record{Kind: kindReported, Arg: uint32(all), ID: informed})
-	ledger := loss.NewLedger()
-	ledger.Load(read().Losses())
-	for job, refused := range map[loss.Job]bool{informed: false, uninformed: true} {
-		err := ledger.Check(loss.Process{Of: loss.Writer{User: cfs.UserOf(1001), Group: 7}, ID: job}, loss.NewName, dir)
-		if (err != nil) != refused {
-			t.Errorf("job %d got %v", job, err)
-		}
+	unreported := isStopped()
+	l.add(record{Kind: kindReported, Arg: uint32(all), ID: 100})
+	if !unreported || isStopped() {
+		t.Errorf("an unreported loss stops the job: %t; a reported one: %t", unreported, isStopped())
 	}
 }
 
@@ -173,5 +148,79 @@ func check(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestLedgerSurvivesInTheLog(t *testing.T) {
+	l, read, _ := newLog(t)
+	before, after := loss.NewLedger(loss.StopJobs), loss.NewLedger(loss.StopJobs)
+	before.SetJournal(l)
+	writer := loss.Writer{User: cfs.UserOf(1001), Group: 7, Instance: loss.BatchJob | 9}
+	before.Record(loss.Incident{Kind: loss.Data, Inodes: []cfs.Ino{3}, Writers: []loss.Writer{writer}})
+	before.SetIncomplete(3, 99)
+	after.Load(read().Losses())
+	mtimeNS, incomplete := after.Incomplete(3)
+	if got, want := after.Stops(cfs.AnyUser), before.Stops(cfs.AnyUser); !slices.Equal(got, want) || !incomplete || mtimeNS != 99 {
+		t.Errorf("got the stops %+v, want %+v; incomplete: %t at %d", got, want, incomplete, mtimeNS)
+	}
+	if len(after.Files(writer.User)) != 1 || len(after.Files(cfs.UserOf(1002))) != 0 {
+		t.Error("the file has lost its writer")
+	}
+}
+
+func TestCommandOfARecordBelongsToTheSession(t *testing.T) {
+	l, read, _ := newLog(t)
+	const seq = 1<<32 + 5
+	isPending := func() bool { return len(read().pending(committedCommands{seq: true})) > 0 }
+	id := l.AddPending(3, client.PendingChange)
+	for _, step := range []struct {
+		name    string
+		do      func()
+		pending bool
+	}{
+		{"another session's command", func() { l.SetCommand(id, 8, seq) }, true},
+		{"the command", func() { l.SetCommand(id, 7, seq) }, false},
+		{"a heartbeat", func() { l.SetSession(7, time.Now()) }, false},
+		{"a later change", func() { l.SetCommand(id, 0, 0) }, true},
+		{"a new session", func() { l.SetCommand(id, 7, seq); l.SetSession(8, time.Now()) }, true},
+	} {
+		step.do()
+		if isPending() != step.pending {
+			t.Errorf("after %s, the change is pending: %t", step.name, !step.pending)
+		}
+	}
+}
+
+func TestTrailPassesOnTheLogsOfDeadDaemons(t *testing.T) {
+	dir := t.TempDir()
+	abandoned := func(trail *Trail) int {
+		logs, err := trail.Abandoned(func(uint32) bool { return false })
+		check(t, err)
+		return len(logs)
+	}
+	start := func(trail *Trail, p client.Pending) *Log {
+		l, err := trail.CreateLog(func(l *Log) { l.SetPending(l.AddPending(3, client.PendingChange), p) })
+		check(t, err)
+		return l
+	}
+	first, second := NewTrail(dir, "/mnt", 1), NewTrail(dir, "/mnt", 1)
+	l := start(first, client.PendingChange)
+	if abandoned(second) != 0 {
+		t.Error("the log of a live daemon counts as abandoned")
+	}
+	check(t, errors.Join(first.End(false), l.Close()))
+	if abandoned(NewTrail(dir, "/other", 1)) != 0 || abandoned(NewTrail(dir, "/mnt", 2)) != 0 || abandoned(second) != 1 {
+		t.Error("the log does not go to the same mount alone")
+	}
+	l = start(second, 0)
+	check(t, errors.Join(second.End(false), l.Close()))
+	if left, _ := os.ReadDir(dir); len(left) != 0 {
+		t.Errorf("a mount without losses leaves %v", left)
+	}
+
+	check(t, start(first, client.PendingChange).Close())
+	second.boot = "later"
+	if n := abandoned(second); n != 0 || abandoned(NewTrail(dir, "/mnt", 1)) != 0 {
+		t.Error("a loss outlives a reboot")
 	}
 }

@@ -1,25 +1,42 @@
 package handover
 
 import (
+	"slices"
+
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/loss"
 )
 
 // AddLoss implements loss.Journal.
 func (l *Log) AddLoss(e *loss.Entry) uint32 {
-	r := record{Kind: kindLoss, Mode: uint8(e.Scope), Arg: uint32(e.User), Ino: cfs.Ino(e.ID), ID: e.Ticks, Extra: e.Serial}
+	r := record{Kind: kindLoss, Mode: uint8(e.Scope), Arg: uint32(e.User), Ino: cfs.Ino(e.ID)}
 	switch e.Scope {
 	case loss.ScopeNames: // After a crash, descriptors count as new.
 		return 0
-	case loss.ScopeInode:
-		r.Marked, r.Extra = e.Incomplete, uint64(e.MtimeNS)
+	case loss.ScopeFile:
+		r.Marked, r.ID, r.Extra = e.Incomplete, e.Ticks, uint64(e.MtimeNS)
+	case loss.ScopeStop:
+		r.Ino, r.ID, r.Extra = cfs.Ino(e.Ticks), uint64(e.Group), uint64(e.Instance)
+	case loss.ScopeLostBy:
+		r.ID, r.Extra = uint64(e.Group), uint64(e.Instance)
 	}
 	return uint32(l.add(r))
 }
 
-// AddSeen implements loss.Journal.
-func (l *Log) AddSeen(lost uint32, job loss.Job) uint32 {
-	return uint32(l.add(record{Kind: kindReported, Arg: lost, ID: uint64(job)}))
+// entry is the inverse of AddLoss.
+func (r record) entry() loss.Entry {
+	e := loss.Entry{Key: loss.Key{Scope: loss.Scope(r.Mode), ID: uint64(r.Ino), Writer: loss.Writer{User: cfs.User(r.Arg)}}}
+	switch e.Scope {
+	case loss.ScopeFile:
+		e.Incomplete, e.Ticks, e.MtimeNS = r.Marked, r.ID, int64(r.Extra)
+	case loss.ScopeStop:
+		e.ID, e.Ticks, e.Group, e.Instance = 0, uint64(r.Ino), uint32(r.ID), loss.Instance(r.Extra)
+	case loss.ScopeLostBy:
+		e.Group, e.Instance = uint32(r.ID), loss.Instance(r.Extra)
+	default: // as releases 0.4.0 and 0.5.0 write their own scopes
+		e.Ticks, e.Serial = r.ID, r.Extra
+	}
+	return e
 }
 
 // RemoveLoss implements loss.Journal.
@@ -32,18 +49,12 @@ func (l *Log) MarkUnknownPast() { l.update(func() { l.mapping[flagsAt] |= flagUn
 func (s *Snapshot) Losses() (entries []loss.Entry) {
 	bySlot := map[Slot]int{}
 	for slot, r := range s.all(kindLoss) {
-		e := loss.Entry{Key: loss.Key{Scope: loss.Scope(r.Mode), ID: uint64(r.Ino), User: cfs.User(r.Arg)}, Ticks: r.ID}
-		if e.Scope == loss.ScopeInode {
-			e.Incomplete, e.MtimeNS = r.Marked, int64(r.Extra)
-		} else {
-			e.Serial = r.Extra
-		}
 		bySlot[slot] = len(entries)
-		entries = append(entries, e)
+		entries = append(entries, r.entry())
 	}
 	for _, r := range s.all(kindReported) {
 		if i, ok := bySlot[Slot(r.Arg)]; ok {
-			entries[i].Seen = append(entries[i].Seen, loss.Job(r.ID))
+			entries[i].Seen = append(entries[i].Seen, uint32(r.ID))
 		}
 	}
 	return entries
@@ -63,8 +74,13 @@ type History struct {
 // History returns the history up to the daemon's end.
 func (s *Snapshot) History() History {
 	h := History{UnknownPast: !s.isComplete() || s.flags&flagUnknownPast != 0, LockLost: map[uint64]bool{}, Openers: map[uint64]loss.Writer{}}
+	// The record of a handle has no room for the instance of its group. That of a file's writer has.
+	writers := s.writers(nil)
 	for _, r := range s.all(kindHandle) {
 		h.Openers[r.ID] = r.writer()
+		if at := slices.IndexFunc(writers[r.Ino], func(w loss.Writer) bool { return packWriter(w) == r.Extra }); at >= 0 {
+			h.Openers[r.ID] = writers[r.Ino][at]
+		}
 		if HandleFlags(r.Flags)&HandleLockLost != 0 {
 			h.LockLost[r.ID] = true
 		}
@@ -76,5 +92,9 @@ func (s *Snapshot) History() History {
 func packWriter(w loss.Writer) uint64 { return uint64(w.Group)<<32 | uint64(w.User) }
 
 func (r record) writer() loss.Writer {
-	return loss.Writer{User: cfs.User(r.Extra), Group: uint32(r.Extra >> 32)}
+	w := loss.Writer{User: cfs.User(r.Extra), Group: uint32(r.Extra >> 32)}
+	if r.Kind == kindPending {
+		w.Instance = loss.Instance(r.ID)
+	}
+	return w
 }

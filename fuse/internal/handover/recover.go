@@ -2,10 +2,8 @@ package handover
 
 import (
 	"context"
-	"maps"
 	"os"
 	"slices"
-	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -39,10 +37,9 @@ type Recovery struct {
 	History
 	// LostHandles is the number of handles that fail.
 	LostHandles int
-	// LostInodes and LostLocks are the inodes that have lost changes and locks with this daemon.
-	LostInodes, LostLocks []cfs.Ino
-	// Unknown is set if the daemon may have lost changes that it did not record.
-	Unknown bool
+	Losses
+	// LostLocks are the inodes that have lost locks with this daemon.
+	LostLocks []cfs.Ino
 	// UnusedBacking has the backing IDs of the pins that were not recovered.
 	UnusedBacking []int32
 }
@@ -59,7 +56,7 @@ type Successor struct {
 
 // Recover resumes the logged locks, finds out what was lost, and opens the logged files.
 func (s *Snapshot) Recover(ctx context.Context, next Successor) (*Recovery, error) {
-	r := &Recovery{History: s.History(), Unknown: !s.isComplete() && !s.Committed}
+	r := &Recovery{History: s.History()}
 	owners := s.handleOwners()
 	lostOwners, err := s.reclaimLocks(ctx, next.Client, owners, r.Openers)
 	if err != nil {
@@ -72,9 +69,8 @@ func (s *Snapshot) Recover(ctx context.Context, next Successor) (*Recovery, erro
 	}
 	slices.Sort(r.LostLocks)
 	r.LostLocks = slices.Compact(r.LostLocks)
-	next.EndSession()
-	pending := s.pending()
-	if err := r.addLosses(ctx, s, next.Client, pending); err != nil {
+	pending, err := s.addLosses(ctx, &r.Losses, next.Client, next.EndSession)
+	if err != nil {
 		return nil, err
 	}
 	pinned := r.findPins(s, next.Cache)
@@ -84,7 +80,7 @@ func (s *Snapshot) Recover(ctx context.Context, next Successor) (*Recovery, erro
 		_, incomplete := next.Client.Losses().Incomplete(rec.Ino)
 		if !s.isLost(rec, pending[rec.Ino]) && !r.LockLost[rec.ID] && !incomplete {
 			g.Go(func() error {
-				r.Handles[i].File = s.reopen(ctx, next.Client, rec)
+				r.Handles[i].File = s.reopen(ctx, next.Client, rec, r.Openers[rec.ID])
 				return ctx.Err()
 			})
 		}
@@ -99,92 +95,6 @@ func (s *Snapshot) Recover(ctx context.Context, next Successor) (*Recovery, erro
 }
 
 func (r record) writes() bool { return r.Arg&unix.O_ACCMODE != unix.O_RDONLY }
-
-// pending returns the inodes that had changes in the old daemon or in backing files.
-func (s *Snapshot) pending() map[cfs.Ino]client.Pending {
-	pending, pins := map[cfs.Ino]client.Pending{}, map[cfs.Ino]PinFlags{}
-	for _, r := range s.all(kindPending) {
-		if r.Mode != 0 {
-			pending[r.Ino] |= client.Pending(r.Mode)
-		}
-	}
-	for _, r := range s.all(kindPin) {
-		if pins[r.Ino] = PinFlags(r.Flags); pins[r.Ino]&PinMappable != 0 {
-			pending[r.Ino] |= client.PendingChange
-		}
-	}
-	for _, r := range s.all(kindHandle) {
-		if r.writes() && kernel.IOMode(r.Mode).Backed() && HandleFlags(r.Flags)&HandleLost == 0 {
-			if pending[r.Ino] |= client.PendingChange | client.PendingData; pins[r.Ino]&PinUnsynced != 0 {
-				pending[r.Ino] |= client.PendingUnsynced
-			}
-		}
-	}
-	return pending
-}
-
-// writers returns the known writers of each inode.
-func (s *Snapshot) writers() map[cfs.Ino][]loss.Writer {
-	writers := map[cfs.Ino][]loss.Writer{}
-	for _, r := range s.all(kindPending) {
-		// The record of an inode's own changes names no writer, and stands for the others.
-		if (r.Extra != 0 || r.Mode == 0) && !slices.Contains(writers[r.Ino], r.writer()) {
-			writers[r.Ino] = append(writers[r.Ino], r.writer())
-		}
-	}
-	return writers
-}
-
-// addLosses fills the client's ledger with the earlier losses and the pending changes, and drops
-// the losses of deleted inodes.
-func (r *Recovery) addLosses(ctx context.Context, s *Snapshot, c *client.Client, pending map[cfs.Ino]client.Pending) error {
-	ledger, earlier, inodes, writers := c.Losses(), s.Losses(), maps.Clone(pending), s.writers()
-	ledger.Load(earlier)
-	for _, e := range earlier {
-		if e.Scope == loss.ScopeInode {
-			inodes[cfs.Ino(e.ID)] |= 0
-		}
-	}
-	var mu sync.Mutex
-	var g errgroup.Group
-	g.SetLimit(maxRequests)
-	for i, p := range inodes {
-		g.Go(func() error {
-			a, err := c.GetAttr(ctx, i)
-			if k := cfs.KindOf(err); k == cfs.Stale || k == cfs.NotFound {
-				ledger.Forget(i) // Its directory reports a lost create.
-			} else if p != 0 {
-				a.Ino = i
-				recordLoss(ctx, c, &a, p, writers[i])
-				mu.Lock()
-				defer mu.Unlock()
-				r.LostInodes = append(r.LostInodes, i)
-			}
-			return ctx.Err()
-		})
-	}
-	err := g.Wait()
-	slices.Sort(r.LostInodes)
-	if r.Unknown {
-		ledger.Record(loss.Incident{})
-	}
-	return err
-}
-
-// recordLoss enters the pending change of an inode into the client's ledger.
-func recordLoss(ctx context.Context, c *client.Client, a *cfs.Attr, p client.Pending, writers []loss.Writer) {
-	in := loss.Incident{Inodes: []cfs.Ino{a.Ino}, Data: !a.IsDir(), Closed: p&client.PendingOrdered != 0, Writers: writers}
-	if in.Closed || p&client.PendingData != 0 { // An open file may be closed unchecked.
-		in.Dirs = c.MarkerDirs(ctx, a.Ino)
-		if a.IsDir() {
-			in.Dirs = slices.Insert(slices.DeleteFunc(in.Dirs, func(d cfs.Ino) bool { return d == cfs.RootIno }), 0, a.Ino)
-		}
-	}
-	c.Losses().Record(in)
-	if p&client.PendingUnsynced != 0 {
-		c.Losses().SetIncomplete(a.Ino, a.MtimeNS, true)
-	}
-}
 
 // findPins starts r.Mount with the pins whose files are unchanged and still in the cache. It
 // returns their inodes.
@@ -237,7 +147,7 @@ func (s *Snapshot) isLost(handle record, p client.Pending) bool {
 }
 
 // reopen returns the client's file for a handle, or nil if the handle must fail.
-func (s *Snapshot) reopen(ctx context.Context, c *client.Client, handle record) *client.File {
+func (s *Snapshot) reopen(ctx context.Context, c *client.Client, handle record, opener loss.Writer) *client.File {
 	if handle.Arg&unix.O_ACCMODE == unix.O_RDWR && !s.Committed {
 		// The kernel may hold dirty pages of a mapping, which must not replace another client's data.
 		if a, err := c.GetAttr(ctx, handle.Ino); err != nil || a.CtimeNS > s.aliveNS+int64(ownChangesWithin) {
@@ -248,6 +158,6 @@ func (s *Snapshot) reopen(ctx context.Context, c *client.Client, handle record) 
 	if err != nil { // The file may have been deleted.
 		return nil
 	}
-	f.OpenedBy(handle.writer())
+	f.OpenedBy(opener)
 	return f
 }

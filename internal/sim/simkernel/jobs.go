@@ -1,16 +1,40 @@
 package simkernel
 
-import "github.com/claudefs/claudefs/internal/loss"
+import (
+	"context"
 
-// ControlGroups implements fusehost.Jobs. All threads are in the same one.
-func (k *Kernel) ControlGroups(uint32) []byte { return []byte("0::/\n") }
+	"github.com/claudefs/claudefs/internal/fusehost"
+	"github.com/claudefs/claudefs/internal/loss"
+	"github.com/claudefs/claudefs/internal/top"
+)
 
-// Job implements fusehost.Jobs. The threads of each user are one job.
-func (k *Kernel) Job(tid uint32, _ uint64) loss.Job {
+type groupKey struct{}
+
+// InGroup returns a context whose calls are made from the control group with a path. Other calls
+// are made from the root group.
+func InGroup(ctx context.Context, path string) context.Context {
+	return context.WithValue(ctx, groupKey{}, path)
+}
+
+// ControlGroups implements fusehost.Jobs.
+func (k *Kernel) ControlGroups(tid uint32) []byte {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if t := k.threads[tid]; t != nil {
-		return loss.Job(t.cred.UID + 1)
+	path := "/"
+	if t := k.threads[tid]; t != nil && t.ctx.Value(groupKey{}) != nil {
+		path = t.ctx.Value(groupKey{}).(string)
 	}
-	return loss.HiddenJobs
+	return []byte("0::" + path + "\n")
+}
+
+// Instance implements fusehost.Jobs. No group is ever created again.
+func (k *Kernel) Instance(top.JobGroup) loss.Instance { return 0 }
+
+// IsKernelThread implements fusehost.Jobs.
+func (k *Kernel) IsKernelThread(uint32) bool { return false }
+
+// Ancestor implements fusehost.Jobs. The threads of a user in a group belong to one process, which
+// has always been running.
+func (k *Kernel) Ancestor(tid uint32, _ uint64) fusehost.Ancestor {
+	return fusehost.Ancestor{PID: tid, SameUser: true}
 }

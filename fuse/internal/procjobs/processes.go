@@ -1,0 +1,160 @@
+package procjobs
+
+import (
+	"bytes"
+	"cmp"
+	"os"
+	"strconv"
+
+	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/internal/fusehost"
+)
+
+const (
+	// maxAncestors bounds the search for an origin.
+	maxAncestors = 256
+	// kernelThread is PF_KTHREAD of linux/sched.h.
+	kernelThread = 0x200000
+)
+
+// Host implements fusehost.Jobs for this machine. The zero value is ready for use.
+type Host struct{ hierarchies hierarchies }
+
+// ControlGroups implements fusehost.Jobs. Each new thread costs a call, so it avoids package os,
+// which makes three times the system calls.
+func (*Host) ControlGroups(tid uint32) (groups []byte) {
+	fd, err := unix.Open("/proc/"+strconv.FormatUint(uint64(tid), 10)+"/cgroup", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil
+	}
+	defer unix.Close(fd)
+	var buf [2048]byte
+	for n := len(buf); n == len(buf); groups = append(groups, buf[:n]...) {
+		if n, err = unix.Read(fd, buf[:]); err != nil {
+			return nil
+		}
+	}
+	return groups
+}
+
+// IsKernelThread implements fusehost.Jobs.
+func (*Host) IsKernelThread(tid uint32) bool {
+	stat, err := statOf(int(tid))
+	return err == nil && stat.Flags&kernelThread != 0
+}
+
+// Ancestor implements fusehost.Jobs.
+//
+//	the line of parents reaches                   the origin is
+//	a process that was running at the loss        that process
+//	an orphan in a session that was running then  the caller itself
+//	an orphan in a later session                  that of the session's leader
+//	an orphan whose session has no leader         the caller itself, adopted
+//	a session that init has started or adopted    the caller itself, adopted; init, in init's group
+//	a process that came from outside our view     none
+func (h *Host) Ancestor(tid uint32, ticks uint64) fusehost.Ancestor {
+	self, err := StatusOf(tid)
+	if err != nil {
+		return fusehost.Ancestor{}
+	}
+	itself := fusehost.Ancestor{PID: tid, SameUser: true}
+	adopted := fusehost.Ancestor{PID: tid, SameUser: true, Adopted: true}
+	at, err := statOf(self.PID)
+	for depth := 0; err == nil && depth < maxAncestors; depth++ {
+		switch {
+		case at.Starttime <= ticks && at.PID == self.PID:
+			return itself
+		case at.Starttime <= ticks:
+			return describe(at.PID, self, adopted)
+		case at.PPID == 0:
+			return fusehost.Ancestor{}
+		}
+		var parent procfs.ProcStat
+		if parent, err = statOf(at.PPID); err != nil {
+			break // It has just exited.
+		}
+		switch leadsSession := at.Session == at.PID; {
+		case leadsSession && isInit(parent):
+			// Without control groups, init also starts the logins on the console.
+			if bytes.Equal(h.ControlGroups(uint32(parent.PID)), h.ControlGroups(tid)) {
+				adopted = describe(parent.PID, self, adopted)
+				adopted.Adopted = true
+			}
+			return adopted
+		case !leadsSession && parent.Session != at.Session:
+			// A process inherits its session, so this is not the parent that has started it.
+			if at, err = statOf(at.Session); err == nil && at.Starttime <= ticks {
+				return itself
+			}
+		default:
+			at = parent
+		}
+	}
+	return adopted
+}
+
+// describe returns a process as the ancestor of a thread, or ifGone if it has exited.
+func describe(pid int, thread Status, ifGone fusehost.Ancestor) fusehost.Ancestor {
+	s, err := StatusOf(uint32(pid))
+	if err != nil {
+		return ifGone
+	}
+	return fusehost.Ancestor{PID: uint32(pid), UID: s.UID(), SameUser: s.uids == thread.uids}
+}
+
+// isInit reports whether a process starts services and adopts daemons, for the machine or a user.
+func isInit(p procfs.ProcStat) bool { return p.PID == 1 || p.Comm == "systemd" }
+
+func statOf(pid int) (procfs.ProcStat, error) {
+	p, err := procfs.NewProc(pid)
+	if err != nil {
+		return procfs.ProcStat{}, err
+	}
+	return p.Stat()
+}
+
+// Status is what /proc/TID/status says of a thread.
+type Status struct {
+	// PID is that of its process.
+	PID int
+	// InContainer is set if it is in a PID namespace below that of the daemon.
+	InContainer bool
+
+	uids [4]uint64 // real, effective, saved, and for file systems
+}
+
+// StatusOf reads the status of a thread.
+func StatusOf(tid uint32) (Status, error) {
+	p, err := procfs.NewProc(int(tid))
+	if err != nil {
+		return Status{}, err
+	}
+	s, err := p.NewStatus()
+	return Status{PID: s.TGID, InContainer: len(s.NSpids) > 1, uids: s.UIDs}, err
+}
+
+// UID returns the user whose process it is. That is the user who has started a set-user-ID program,
+// and the one for whom a server of root's is acting.
+func (s Status) UID() uint32 { return uint32(cmp.Or(s.uids[0], s.uids[3])) }
+
+// IsAlive reports whether a process can still make calls, and is not part of the daemon.
+func IsAlive(pid uint32) bool {
+	stat, err := statOf(int(pid))
+	// A process whose main thread has exited looks like a zombie.
+	isZombie := stat.State == "Z" && stat.NumThreads <= 1
+	isOurs := stat.PID == os.Getpid() || stat.PPID == os.Getpid() && stat.Session == stat.PID
+	return err == nil && !isZombie && !isOurs && stat.Flags&kernelThread == 0
+}
+
+// Processes returns the IDs of the processes for which IsAlive holds.
+func Processes() (pids []uint32, err error) {
+	all, err := procfs.AllProcs()
+	for _, p := range all {
+		if IsAlive(uint32(p.PID)) {
+			pids = append(pids, uint32(p.PID))
+		}
+	}
+	return pids, err
+}
