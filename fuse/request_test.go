@@ -11,6 +11,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/procjobs"
 )
 
 // outlastSignalCheck waits until a request has looked for a lost signal, or is canceled.
@@ -59,7 +60,7 @@ func TestKernelRequestsOutliveAKilledProcess(t *testing.T) {
 func TestRequestOutlivesItsThread(t *testing.T) {
 	cmd := exec.Command("true")
 	check(t, cmd.Run())
-	fs := &fileSystem{uring: true, threads: procThreads{}, jobs: jobCache{source: procThreads{}}, stop: make(chan struct{})}
+	fs := &fileSystem{uring: true, threads: procThreads{}, jobs: jobCache{source: new(procjobs.Host)}, stop: make(chan struct{})}
 	defer close(fs.stop)
 	header := gofuse.InHeader{Caller: gofuse.Caller{Pid: uint32(cmd.Process.Pid)}}
 	check(t, outlastSignalCheck(fs.begin(opWrite, make(chan struct{}), &header)))

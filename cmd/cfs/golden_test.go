@@ -36,6 +36,8 @@ func TestGolden(t *testing.T) {
 		Roots: []*cobra.Command{newRoot(), newMountHelper(), newUmountHelper()},
 		Extra: options,
 		Documents: map[string]any{
+			"losses":                  object{"mounts": []mountLosses{}},
+			"losses clear":            object{"mounts": []clearedLosses{}},
 			"admin backup":            admin.BackupFile{},
 			"admin backup list":       object{"backups": []admin.Backup{}},
 			"admin backup remove":     text,

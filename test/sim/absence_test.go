@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/loss"
 )
 
 // awayJob is a mount that is about to be cut off while it works in its own directory.
@@ -166,6 +167,11 @@ func TestConflictLosesTheFileAndItsDependants(t *testing.T) {
 				j.want(append(left, "a=before", "first=data")...)
 				j.wantRecovered("b", "older data")
 				j.wantRecovered("c", "after")
+				s.wantHealth(admin.Healthy, "has stopped 1 job after a loss")
+				if notes, _ := j.client.Losses().Notes(); !slices.ContainsFunc(notes, func(n loss.Note) bool { return n.Path == "/job/b" && n.Copy != "" }) {
+					s.violated("the listed losses are %+v", notes)
+				}
+				j.clearLosses(root)
 				j.closeFile("next", "works")
 				report := fmt.Sprintf("client %s has lost uncommitted changes to 2 files: /job/b, /job/c", j.name)
 				events, err := s.Admin.ListEvents(within(callTimeout), admin.EventFilter{})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/loss"
+	"github.com/claudefs/claudefs/internal/sim/simhost"
 )
 
 // The users of a shared mount.
@@ -154,6 +156,7 @@ func TestLostLockStopsItsWritesAndWaitingCalls(t *testing.T) {
 		}
 		j.wantEIO("the next lock", f.SetLock(ctx, wholeFile, false))
 		_ = f.Close(ctx) // It may report the loss.
+		j.clearLosses(lockHolder)
 		f = j.lockAs(lockHolder, "db")
 		j.write(f, "new", 0)
 		j.want("first=data", "db=new")
@@ -273,4 +276,35 @@ func TestStatusNamesAFileThatTwoMountsMapWithoutLocks(t *testing.T) {
 		store(j.other, 0)
 		wantWarning(true, "with two")
 	})
+}
+
+// The rival acts after the mount's return, while the replay waits for data.
+func TestLockFileTakenDuringTheReplayFences(t *testing.T) {
+	for _, retaken := range []bool{false, true} {
+		withSharedMount(t, func(j *awayJob, elsewhere cfs.Ino) {
+			s, ctx := j.site, within(callTimeout)
+			s.must(j.writeFileAs(ctx, lockHolder, elsewhere, "lock", os.O_EXCL, nil))
+			j.cut()
+			f := j.openAs(lockHolder, "result", os.O_WRONLY|os.O_CREATE)
+			j.write(f, string(content(1, 0, 1<<20)), 0)
+			s.must(errors.Join(f.Close(ctx), j.other.Unlink(ctx, root, elsewhere, "lock"), j.other.SyncDir(ctx, elsewhere)))
+			s.must(errorOf(j.other.list(ctx, j.dir)))
+			leader, _ := s.leader()
+			followers := slices.DeleteFunc(machines(s.Servers...), func(m *simhost.Machine) bool { return m == leader.Machine })
+			healFollowers := s.world.Partition([]*simhost.Machine{j.machine}, followers)
+			j.heal()
+			s.await("the mount has returned", callTimeout, func() bool { return j.losses.absences.Load() > 0 })
+			time.Sleep(time.Second)
+			if retaken {
+				s.must(j.other.writeFile(ctx, elsewhere, "lock", os.O_EXCL, nil))
+			}
+			j.heal = healFollowers
+			j.comeBack(true)
+			_ = j.client.SyncAll(ctx) // It may report the loss.
+			if a, _ := j.other.Lookup(ctx, root, j.dir, "result"); (a.Size == 0) != retaken || j.losses.hasFenced(lockHolder.UID) != retaken {
+				s.violated("retaken: %t; the result has %d bytes, and the fenced users are %q", retaken, a.Size, j.losses.fenced)
+			}
+			j.wantMarker(lockHolder, j.dir, retaken)
+		})
+	}
 }
