@@ -45,7 +45,6 @@ type lossGuard struct {
 func (fs *fileSystem) guardLosses() {
 	g := &lossGuard{b: fs.backend, unlocking: &fs.unlocking, holders: map[*openFile]struct{}{}}
 	fs.guard = g
-	fs.ledger.SetPolicy(loss.StopJobs)
 	fs.namespace, fs.xattrs = guardedNames{fs.namespace, g}, guardedXattrs{fs.xattrs, g}
 	fs.inodes, fs.tmpfiles = guardedInodes{fs.inodes, g}, guardedTmpfiles{fs.tmpfiles, g}
 }

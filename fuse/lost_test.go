@@ -19,6 +19,8 @@ func (b *passBed) lose(name string) {
 	defer b.m.mu.Unlock()
 	n.lost = time.Now()
 	b.s.fs.ledger.Record(loss.Incident{Inodes: []cfs.Ino{n.attr.Ino}, Cause: cfs.NoSession})
+	// The descriptors report the loss even to a job that is not stopped.
+	b.s.fs.ledger.Clear(cfs.AnyUser, func(loss.Writer) bool { return true })
 }
 
 // TestEveryDescriptorTellsOfLostNames once, if it was open then.
