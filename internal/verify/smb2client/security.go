@@ -27,6 +27,7 @@ const ownerPart, groupPart, aclPart uint32 = 1, 2, 4
 const (
 	descriptorBytes uint32 = 20
 	selfRelative    uint16 = 0x8000
+	aclPresent      uint16 = 0x4
 )
 
 // Grant is an entry of a Windows ACL that allows some access.
@@ -40,7 +41,11 @@ type Grant struct {
 
 // SetACL replaces the Windows ACL of a file that was opened with WriteACL.
 func (f *File) SetACL(ctx context.Context, grants ...Grant) error {
-	const control = selfRelative | 0x1004 // with a DACL that inherits nothing
+	const inheritsNothing = 0x1000
+	return f.setInfo(ctx, securityInfo, 0, aclPart, pack(uint16(1), selfRelative|aclPresent|inheritsNothing, zeros(12), descriptorBytes, encodeACL(grants...)))
+}
+
+func encodeACL(grants ...Grant) []byte {
 	var entries []byte
 	for _, g := range grants {
 		var flags uint8
@@ -52,8 +57,7 @@ func (f *File) SetACL(ctx context.Context, grants ...Grant) error {
 		}
 		entries = pack(entries, zeros(1), flags, uint16(8+len(g.SID)), g.Access, string(g.SID))
 	}
-	return f.setInfo(ctx, securityInfo, 0, aclPart, pack(uint16(1), control, zeros(12), descriptorBytes,
-		uint16(2), uint16(8+len(entries)), uint16(len(grants)), zeros(2), entries))
+	return pack(uint16(2), uint16(8+len(entries)), uint16(len(grants)), zeros(2), entries)
 }
 
 // RewriteACL reads a file's Windows ACL and sets it again, as an editor does that changes nothing.
@@ -78,12 +82,19 @@ func (f *File) Owner(ctx context.Context) (SID, error) {
 
 // SetOwner changes the owner of a file that was opened with WriteOwner.
 func (f *File) SetOwner(ctx context.Context, owner SID) error {
-	return f.setInfo(ctx, securityInfo, 0, ownerPart, pack(uint16(1), selfRelative, descriptorBytes, zeros(12), string(owner)))
+	return f.setSID(ctx, ownerPart, owner)
 }
 
 // SetGroup is like SetOwner, for the file's group.
 func (f *File) SetGroup(ctx context.Context, group SID) error {
-	return f.setInfo(ctx, securityInfo, 0, groupPart, pack(uint16(1), selfRelative, zeros(4), descriptorBytes, zeros(8), string(group)))
+	return f.setSID(ctx, groupPart, group)
+}
+
+// setSID sets one part of a descriptor. That also has an ACL, which is not set: vfs_fruit of Samba
+// 4.22 ignores a descriptor without entries.
+func (f *File) setSID(ctx context.Context, part uint32, sid SID) error {
+	return f.setInfo(ctx, securityInfo, 0, part, pack(uint16(1), selfRelative|aclPresent, descriptorBytes, descriptorBytes, zeros(4),
+		descriptorBytes+uint32(len(sid)), string(sid), encodeACL(Grant{SID: sid, Access: ReadACL})))
 }
 
 func (f *File) descriptor(ctx context.Context, parts uint32) ([]byte, error) {
