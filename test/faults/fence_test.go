@@ -66,7 +66,10 @@ func TestFrozenWriterKeepsOutOfNewerData(t *testing.T) {
 	testkit.Eventually(t, "the sessions expire", func() bool { return sessionEnded(t, c, plain) && sessionEnded(t, c, passing) })
 	for _, m := range []*cluster.Mount{plain, passing} {
 		m.Resume()
-		testkit.Eventually(t, "the mount has a new session", func() bool { return posixcheck.WriteFile(m.Point+"/probe", older) == nil })
+		testkit.Eventually(t, "the mount has a new session", func() bool {
+			harness.ClearLosses(t, m.Point)
+			return posixcheck.WriteFile(m.Point+"/probe", older) == nil
+		})
 	}
 	for _, f := range files[:2] {
 		for range 3 {
@@ -83,6 +86,7 @@ func TestFrozenWriterKeepsOutOfNewerData(t *testing.T) {
 		files[i].Close()
 		posixcheck.SameBytes(t, k.name, filepath.Join(next.Point, k.name), newer)
 	}
+	harness.ClearLosses(t, plain.Point)
 	must(t, posixcheck.WriteFile(plain.Point+"/locked", older)) // A new descriptor works.
 }
 

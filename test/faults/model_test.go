@@ -153,6 +153,9 @@ func (m *model) verify(when string) {
 		m.t.Fatal(err)
 	}
 	defer root.Close()
+	if m.bearable != nil {
+		harness.ClearLosses(m.t, m.point)
+	}
 	var bytesRead int64
 	files := 0
 	check := func(f *fileModel, mayBeGone bool) bool {
@@ -198,11 +201,15 @@ func (m *model) verify(when string) {
 
 // bear counts an error and reports whether it may happen.
 func (m *model) bear(op string, err error) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
 	if m.bearable == nil || !m.bearable(err) {
 		return false
 	}
+	if errors.Is(err, unix.EIO) {
+		// A loss stops the workers, which are one job. The mount may have died since.
+		_ = harness.TryClearLosses(m.point)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	m.fails[op]++
 	return true
 }

@@ -177,9 +177,11 @@ func TestLostWritesAreTold(t *testing.T) {
 	blockCommands := harness.RequestBlocker(c, func(r proxy.Request) bool { return r.Op == wire.OpCommand })
 	plain, passing, other := harness.Mount(t, c, "plain"), harness.PassthroughMount(t, c, "passing"), harness.Mount(t, c, "other")
 	data := posixcheck.Content(1, 200_000)
+	// The job cannot open a file for writing after the loss.
+	copied := posixcheck.Open(t, plain.Point+"/copy", os.O_WRONLY|os.O_CREATE, 0o644)
+	must(t, copied.Sync())
 	copyFrom := func(f *os.File) {
-		to := posixcheck.Open(t, f.Name()+".copy", os.O_WRONLY|os.O_CREATE, 0o644)
-		unix.CopyFileRange(int(f.Fd()), new(int64), int(to.Fd()), nil, 1, 0)
+		unix.CopyFileRange(int(f.Fd()), new(int64), int(copied.Fd()), nil, 1, 0)
 	}
 	cases := []struct {
 		name  string
@@ -192,6 +194,7 @@ func TestLostWritesAreTold(t *testing.T) {
 		{"rename over an old version", plain, func(f *os.File) error { return os.Rename(f.Name(), plain.Point+"/old") }},
 		{"fsync of the same bytes again", passing, func(f *os.File) error { f.Sync(); f.WriteAt(data, 1); return f.Sync() }},
 	}
+	must(t, posixcheck.WriteFile(other.Point+"/old", data))
 	var files []*os.File
 	for _, k := range cases {
 		f := posixcheck.Open(t, filepath.Join(k.on.Point, k.name), os.O_RDWR|os.O_CREATE, 0o644)
@@ -212,7 +215,7 @@ func TestLostWritesAreTold(t *testing.T) {
 	blockCommands.Store(false)
 	for _, m := range []*cluster.Mount{plain, passing} {
 		m.Resume()
-		testkit.Eventually(t, "the mount has a new session", func() bool { return posixcheck.WriteFile(m.Point+"/old", data) == nil })
+		testkit.Eventually(t, "the mount has a new session", func() bool { return !sessionEnded(t, c, m) })
 	}
 	for i, k := range cases {
 		t.Run(k.name, func(t *testing.T) {

@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/mountctl"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/test/internal/harness"
@@ -32,13 +31,6 @@ func wantEIOTwice(t *testing.T, what string, call func() error) {
 	t.Helper()
 	wantEIO(t, what, call())
 	wantEIO(t, what+", again", call())
-}
-
-// clearLosses frees the jobs of a mount, as root.
-func clearLosses(t *testing.T, point string) {
-	t.Helper()
-	_, err := mountctl.Losses(posixcheck.Open(t, point, os.O_RDONLY, 0), mountctl.ClearLosses)
-	must(t, err)
 }
 
 func writeTo(t *testing.T, f *os.File, data []byte) {
@@ -104,7 +96,7 @@ func loseClosedFiles(t *testing.T, c *cluster.Cluster, other string) {
 		wantEIOTwice(t, "fsync of a lost file", func() error { return harness.SyncPath(at("log2")) })
 		must(t, files["whole"].Sync())
 	}
-	clearLosses(t, m.point)
+	harness.ClearLosses(t, m.point)
 	must(t, errors.Join(os.Rename(at("log2"), at("log3")), os.Link(at("log"), at("log4")), harness.SyncPath(at("config"))))
 	for _, next := range []func(){func() {}, func() { _ = m.signal(unix.SIGKILL); fourth() }} {
 		next()
@@ -156,7 +148,7 @@ func losePassthroughFiles(t *testing.T, c *cluster.Cluster) {
 	wantEIO(t, "close", synced.Close())
 	wantEIO(t, "close", unsynced.Close())
 	wantEIOTwice(t, "rename", func() error { return os.Rename(m.point+"/synced", m.point+"/published") })
-	clearLosses(t, m.point)
+	harness.ClearLosses(t, m.point)
 	wantEIOTwice(t, "rename of an incomplete file", func() error { return os.Rename(m.point+"/unsynced", m.point+"/published") })
 	must(t, os.Rename(m.point+"/synced", m.point+"/published"))
 }
@@ -204,7 +196,7 @@ func resumeLocks(t *testing.T, c *cluster.Cluster, other string, signal unix.Sig
 		_ = m.signal(signal)
 		next()
 	}
-	clearLosses(t, m.point)
+	harness.ClearLosses(t, m.point)
 	for kind, lock := range lockKinds {
 		writeTo(t, files[kind+"unlock"], []byte("under the lock"))
 		for end, release := range map[string]func(*os.File) error{
