@@ -29,12 +29,13 @@ type packet struct {
 
 // conn is one end of a connection.
 type conn struct {
-	host   *Host
-	peer   *conn
-	addr   net.Addr
-	dialed route // from the end that connected
-	wake   *sync.Cond
-	err    error
+	host    *Host
+	peer    *conn
+	addr    net.Addr
+	dialed  route // from the end that connected
+	network int
+	wake    *sync.Cond
+	err     error
 
 	unsent   [][]byte
 	sending  bool   // a packet occupies a narrow link
@@ -112,9 +113,9 @@ func (c *conn) send(data []byte) {
 // transmit sends as much as the faults and the link allow now.
 func (c *conn) transmit() {
 	n, r := c.host.net, c.route()
-	for len(c.unsent) > 0 && !c.sending && c.peer.err == nil && n.blocked[r]+n.filtered[c.dialed] == 0 {
+	for len(c.unsent) > 0 && !c.sending && c.peer.err == nil && n.blocked[r]+n.filtered[c.dialed] == 0 && !n.isUnplugged(r, c.network) {
 		data, delay := c.unsent[0], n.delay(r)
-		if l := n.bottleneck(r); l != nil {
+		if l := n.bottleneck(r, c.network); l != nil {
 			data, c.sending = data[:min(len(data), max(minPacketBytes, int(l.bytesPerSecond/packetsPerSecond)))], true
 			queued := l.reserve(len(data))
 			delay += queued

@@ -55,12 +55,12 @@ func (h *Host) PowerOff() {
 func (h *Host) owns(c *conn) bool { return c.host == h }
 
 // tcpAddr returns the host's address with a port, or with an unused one for 0.
-func (h *Host) tcpAddr(port uint16) net.Addr {
+func (h *Host) tcpAddr(port uint16, network int) net.Addr {
 	if port == 0 {
 		h.lastPort++
 		port = h.lastPort | 1<<15
 	}
-	return net.TCPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(h.ip), port))
+	return net.TCPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(AddrIn(h.ip, network)), port))
 }
 
 // Listen implements wire.Network. The address is "unix:PATH", or an IP address with a port.
@@ -68,6 +68,7 @@ func (h *Host) Listen(addr string) (net.Listener, error) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	l := &listener{host: h, wake: sync.NewCond(&h.net.mu)}
+	wildcard := false
 	if path, ok := strings.CutPrefix(addr, "unix:"); ok {
 		l.addr = &net.UnixAddr{Net: "unix", Name: path}
 	} else {
@@ -75,13 +76,16 @@ func (h *Host) Listen(addr string) (net.Listener, error) {
 		if err != nil || !at.Addr().IsUnspecified() && at.Addr().String() != h.ip {
 			return nil, cfs.E("listen on "+addr, cfs.Usage, syscall.EADDRNOTAVAIL)
 		}
-		l.addr = h.tcpAddr(at.Port())
+		l.addr, wildcard = h.tcpAddr(at.Port(), 0), at.Addr().IsUnspecified()
 		addr = l.addr.String()
 	}
 	if h.net.listeners[addr].accepts() {
 		return nil, cfs.E("listen on "+addr, cfs.Busy, syscall.EADDRINUSE)
 	}
 	h.net.listeners[addr] = l
+	for network := 1; wildcard && network <= ExtraNetworks; network++ {
+		h.net.listeners[h.tcpAddr(uint16(l.addr.(*net.TCPAddr).Port), network).String()] = l
+	}
 	return l, nil
 }
 
@@ -107,17 +111,19 @@ func (h *Host) connect(addr string) (net.Conn, error) {
 		return nil, syscall.ECONNREFUSED
 	}
 	r := route{h.ip, l.host.ip}
-	if l.host.silent || n.blocked[r]+n.blocked[r.reverse()]+n.filtered[r] > 0 {
+	to, _ := netip.ParseAddrPort(addr) // A unix socket counts as network 0.
+	network := networkOf(to.Addr())
+	if l.host.silent || n.blocked[r]+n.blocked[r.reverse()]+n.filtered[r] > 0 || n.isUnplugged(r, network) {
 		return nil, nil
 	}
 	if !l.accepts() {
 		return nil, syscall.ECONNREFUSED
 	}
-	c := &conn{host: h, addr: l.addr, dialed: r, wake: sync.NewCond(&n.mu)}
+	c := &conn{host: h, addr: l.addr, dialed: r, network: network, wake: sync.NewCond(&n.mu)}
+	c.peer = &conn{host: l.host, addr: l.addr, dialed: r, network: network, wake: sync.NewCond(&n.mu), peer: c}
 	if l.addr.Network() == "tcp" {
-		c.addr = h.tcpAddr(0)
+		c.addr, c.peer.addr = h.tcpAddr(0, network), net.TCPAddrFromAddrPort(to)
 	}
-	c.peer = &conn{host: l.host, addr: l.addr, dialed: r, wake: sync.NewCond(&n.mu), peer: c}
 	if len(n.conns)+2 > cap(n.conns) { // Not for each dial, because a farm has 100,000 connections.
 		n.conns = slices.DeleteFunc(n.conns, (*conn).finished)
 		n.conns = slices.Grow(n.conns, len(n.conns))

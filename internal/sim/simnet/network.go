@@ -1,6 +1,7 @@
 package simnet
 
 import (
+	"cmp"
 	"encoding/binary"
 	"hash/crc32"
 	"math/rand/v2"
@@ -37,6 +38,7 @@ type Network struct {
 	conns     []*conn
 	blocked   map[route]int // the number of faults that drop the route's packets
 	filtered  map[route]int // the number of faults that drop its connections
+	unplugged map[port]int
 	delays    map[string]time.Duration
 	fixed     map[string]time.Duration // propagation delays
 	links     map[route]*link          // by a route with one address
@@ -49,7 +51,7 @@ func New(seed uint64) *Network {
 	return &Network{
 		rng: rand.New(rand.NewPCG(seed, 0)), listeners: map[string]*listener{}, blocked: map[route]int{},
 		filtered: map[route]int{}, delays: map[string]time.Duration{}, links: map[route]*link{},
-		fixed: map[string]time.Duration{}, instant: map[string]bool{},
+		fixed: map[string]time.Duration{}, instant: map[string]bool{}, unplugged: map[port]int{},
 	}
 }
 
@@ -171,8 +173,12 @@ func (n *Network) Carried(ip string) (bytes int64) {
 }
 
 // bottleneck returns the narrowest link of a route, or nil if it has no limit.
-func (n *Network) bottleneck(r route) *link {
+// A limit on an address in another network replaces that of network 0.
+func (n *Network) bottleneck(r route, network int) *link {
 	up, down := n.links[route{from: r.from}], n.links[route{to: r.to}]
+	if network != 0 && len(n.links) > 0 {
+		up, down = cmp.Or(n.links[route{from: AddrIn(r.from, network)}], up), cmp.Or(n.links[route{to: AddrIn(r.to, network)}], down)
+	}
 	switch {
 	case r.from == r.to:
 		return nil

@@ -28,6 +28,8 @@ type Options struct {
 	Devices     int            // of each server; the default is 2
 	DeviceBytes int64          // the default is 128 MiB
 	TLS         bool
+	// Networks gives simulated servers the extra networks of package simnet for their shards.
+	Networks bool
 	// Configure, if set, adjusts each server before its first start.
 	Configure func(*node.Config)
 }

@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/sim/simnet"
 	"github.com/claudefs/claudefs/node"
 )
 
@@ -70,6 +72,9 @@ func (s *Server) Start() {
 	}
 	cfg := s.Config
 	cfg.Network = s.Network()
+	if s.cluster.Options.Networks {
+		useNetworks(&cfg, s.Machine.IP)
+	}
 	ctx, stop := context.WithCancel(context.Background())
 	p := &process{stop: stop, serving: make(chan struct{}), exited: make(chan struct{})}
 	s.process.Store(p)
@@ -151,4 +156,15 @@ func (s *Server) crash(machine func()) {
 	p.crashed.Store(true)
 	machine()
 	p.stop()
+}
+
+// useNetworks makes a simulated server listen in all networks, and keeps its address.
+func useNetworks(cfg *node.Config, ip string) {
+	if len(cfg.Seeds) == 0 {
+		cfg.Advertise = cfg.Listen
+	}
+	cfg.Listen = strings.Replace(cfg.Listen, ip, "0.0.0.0", 1)
+	for network := 1; network <= simnet.ExtraNetworks; network++ {
+		cfg.Networks = append(cfg.Networks, simnet.Subnet(ip, network))
+	}
 }
