@@ -17,6 +17,10 @@
 // Bad networks: [WithStallTimeout] replaces a deadline where a link may be congested. A client that
 // cannot reach the leader connects through another server (relay.go).
 //
+// Several networks: a server lists its addresses in its hello, as a [Route]. A Pool then spreads
+// shards over them, and moves all calls away from one that fails (lanes.go, lanewatch.go and
+// lanedial.go). Callers keep using the server's main address.
+//
 // Serial calls: a [SerialCall] blocks its thread on a connection of its own, which is the
 // cheapest way to make a small request.
 //

@@ -46,6 +46,9 @@ type Identity struct {
 	// Admin asks for one of the connections that a server reserves for administration. The server
 	// ignores it if the certificate is a client's or a gateway's.
 	Admin bool
+
+	route  *Route // as in the hello
+	locate string
 }
 
 // connKind is what a client asks for in its hello.
@@ -85,6 +88,10 @@ type Peer struct {
 	serial          bool   // the hello asks for, or agrees to, a serial connection
 	admin, optional bool   // as in the hello
 	relay           string // as in the hello
+
+	route, located *Route // as in the hello, or nil
+	locate         string
+	hasRoutes      *bool // nil if the server has no directory
 }
 
 // String is the form for logs and errors: the address, and who says to be there.
@@ -103,7 +110,7 @@ func helloToPB(id Identity, maxInFlight int) *wirepb.Hello {
 		ClusterId: id.ClusterID, NodeId: uint32(id.NodeID), Features: features,
 		Name: validUTF8(id.Name[:min(len(id.Name), maxHelloName/2)]), MaxInFlight: uint32(maxInFlight),
 		MasterKey: fingerprintToPB(id.MasterKey), PreviousMasterKey: fingerprintToPB(id.PreviousMasterKey),
-		Admin: id.Admin,
+		Admin: id.Admin, Route: routeToPB(id.route), Locate: id.locate,
 	}
 }
 
@@ -151,7 +158,22 @@ func helloFromPB(body []byte, own Identity, addr string) (*Peer, error) {
 	if p.maxInFlight == 0 {
 		p.maxInFlight = defaultInFlight
 	}
+	if err := p.setRoutes(&m); err != nil {
+		return nil, cfs.E(op, cfs.BadRequest, err)
+	}
 	return p, nil
+}
+
+func (p *Peer) setRoutes(m *wirepb.Hello) (err error) {
+	p.locate, p.hasRoutes = m.Locate, m.HasRoutes
+	if p.route, err = routeFromPB(m.Route); err != nil {
+		return err
+	}
+	if p.route != nil && p.route.Node != p.NodeID {
+		return fmt.Errorf("node %d sent the route of node %d", p.NodeID, p.route.Node)
+	}
+	p.located, err = routeFromPB(m.Located)
+	return err
 }
 
 // readHello reads the body of the first frame of either side.

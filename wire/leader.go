@@ -208,6 +208,8 @@ func (l *Leader) try(ctx context.Context, addr string, q leaderRequest) (sent bo
 		// A serial connection has no other replies that would show a live leader. The heartbeats and
 		// the next attempt use a shared one, and find out.
 		waits = waits || q.started != nil && q.started.stalled
+		// The server answers on another path, which the next attempt takes.
+		waits = waits || errors.Is(err, errLaneFailed)
 		// A cancellation says nothing about the server either.
 		if !waits && !errors.Is(ctx.Err(), context.Canceled) {
 			l.Failover(addr, err)

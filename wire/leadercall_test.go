@@ -76,6 +76,6 @@ func awaitIdleSerial(t *testing.T, p *Pool, addr string) {
 		t.Fatal(err)
 	}
 	var c *serialConn
-	testkit.Eventually(t, "a serial connection is idle", func() bool { c = p.takeSerial(addr); return c != nil })
-	p.putSerial(addr, c, nil)
+	testkit.Eventually(t, "a serial connection is idle", func() bool { c = p.takeSerial(addr, false); return c != nil })
+	p.putSerial(c, nil)
 }

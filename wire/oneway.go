@@ -241,8 +241,9 @@ func (c *serverConn) receive(h *header) error {
 }
 
 // Send is Conn.Send on the first of the connections to addr, so that frames to an
-// address keep their order. While that is being made, frames wait for it, as
-// many as for a peer that reads slowly, and are lost when it cannot be made.
+// address keep their order, unless the pool changes to another path. While that
+// connection is being made, frames wait for it, as many as for a peer that reads
+// slowly, and are lost when it cannot be made.
 // After that Send fails with cfs.Unavailable until the next attempt is due.
 func (p *Pool) Send(addr string, op Op, body proto.Message) error {
 	c, err := p.early(addr, op, body)
@@ -267,9 +268,10 @@ func (p *Pool) early(addr string, op Op, body proto.Message) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	key, a := p.laneForLocked(addr, a, false)
 	s := &a.slots[0]
 	s.pinned = true
-	if c, err := p.ready(addr, s); c != nil || err != nil {
+	if c, err := p.ready(key, s); c != nil || err != nil {
 		return c, err
 	}
 	f, err := p.frames.oneWay(op, body)

@@ -36,6 +36,9 @@ func (l *Leader) Relayed() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	a := p.addrs[l.Addr()]
+	if a != nil && a.lane != nil {
+		a = a.lane.set.choose(false).conns
+	}
 	return a != nil && a.slots[0].alive() && a.slots[0].conn.via != ""
 }
 

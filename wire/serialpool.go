@@ -29,13 +29,14 @@ type serialConns struct {
 
 // takeSerial returns an idle serial connection. If there is none, it returns nil and may dial one
 // in the background, provided that the server is known to be reachable.
-func (p *Pool) takeSerial(addr string) *serialConn {
+func (p *Pool) takeSerial(addr string, bulk bool) *serialConn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	a := p.addrs[addr]
 	if a == nil || p.closed {
 		return nil
 	}
+	key, a := p.laneForLocked(addr, a, bulk)
 	s := &a.serial
 	if last := len(s.idle) - 1; last >= 0 {
 		c := s.idle[last]
@@ -46,16 +47,23 @@ func (p *Pool) takeSerial(addr string) *serialConn {
 		s.dialing = true
 		s.count++
 		p.serials++
-		go p.addSerial(addr, s)
+		go p.addSerial(key, s)
 	}
 	return nil
 }
 
-func (p *Pool) addSerial(addr string, s *serialConns) {
-	c, err := dialSerial(p.ctx, addr, p.cfg)
+func (p *Pool) addSerial(key string, s *serialConns) {
+	t := p.target(key)
+	c, err := dialSerial(p.ctx, t.addr, t.cfg)
+	if err == nil && t.lane != nil {
+		if err = t.lane.check(c.peer, addrPortOf(c.socket.local).Addr(), t.node); err != nil {
+			_ = c.socket.Close() // It has carried only the hellos.
+		}
+	}
 	if err == nil {
+		c.key = key
 		p.cfg.Metrics.connOpened(sideClient)
-		p.putSerial(addr, c, nil)
+		p.putSerial(c, nil)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -72,10 +80,10 @@ func (p *Pool) addSerial(addr string, s *serialConns) {
 
 // putSerial returns a connection to the pool, or closes it if broken is not nil or its key is
 // half used.
-func (p *Pool) putSerial(addr string, c *serialConn, broken error) {
+func (p *Pool) putSerial(c *serialConn, broken error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s := &p.addrs[addr].serial
+	s := &p.addrs[c.key].serial
 	if broken != nil || needsSuccessor(c.nc) || p.closed || p.gone != nil && p.gone(c.peer) != nil {
 		p.closeSerialLocked(s, c)
 		return

@@ -129,6 +129,8 @@ type ServerConfig struct {
 	// Relay, if set, says whether a peer's connection may be relayed to addr. Network dials it.
 	Relay   func(p *Peer, addr string) bool
 	Network Network
+	// Directory, if it is set, gives authenticated peers the routes of this server and of others.
+	Directory *Directory
 }
 
 // Server accepts connections and serves their requests.

@@ -177,6 +177,9 @@ func (c *serverConn) greeted() error {
 	if c.s.cfg.RequiredMasterKey != nil {
 		hello.RequiredMasterKey = fingerprintToPB(c.s.cfg.RequiredMasterKey())
 	}
+	if dir := c.s.cfg.Directory; dir != nil && (c.s.cfg.TLS == nil || peer.Role != cfs.RoleNone) {
+		dir.answer(peer, hello)
+	}
 	frame, err := connFrame(OpHello, flagReply, hello)
 	if err != nil {
 		return err

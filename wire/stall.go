@@ -122,6 +122,7 @@ type traffic struct {
 	valid           bool
 	received, acked uint64 // bytes; zero unless it uses TCP
 	backlog         bool   // the peer has yet to acknowledge some bytes
+	awaitsAck       bool   // like backlog, unless the peer's window is closed
 	answered        uint64 // Conn.answeredID
 }
 
@@ -130,11 +131,14 @@ func trafficOf(nc net.Conn) traffic {
 	switch s := socketOf(nc).(type) {
 	case interface{ Traffic() (_, _ uint64, _ bool) }: // a simulated socket
 		t.received, t.acked, t.backlog = s.Traffic()
+		t.awaitsAck = t.backlog
 	case *net.TCPConn:
 		if raw, err := s.SyscallConn(); err == nil {
 			_ = raw.Control(func(fd uintptr) { // It fails only for a closed socket, whose calls fail too.
 				if i, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
 					t.received, t.acked, t.backlog = i.Bytes_received, i.Bytes_acked, i.Unacked+i.Notsent_bytes > 0
+					// Nothing is sent while an interface is down.
+					t.awaitsAck = i.Unacked > 0 || i.Notsent_bytes > 0 && i.Snd_wnd >= i.Snd_mss
 				}
 			})
 		}

@@ -151,6 +151,7 @@ type BenchReply struct {
 	Drives         []*DriveSpeed          `protobuf:"bytes,1,rep,name=drives,proto3" json:"drives,omitempty"`
 	SyncNs         uint64                 `protobuf:"varint,2,opt,name=sync_ns,json=syncNs,proto3" json:"sync_ns,omitempty"`                           // the median
 	BytesPerSecond uint64                 `protobuf:"varint,3,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"` // of a stream
+	Interfaces     []byte                 `protobuf:"bytes,14,opt,name=interfaces,proto3" json:"interfaces,omitempty"`                                 // through which the server received it
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -204,6 +205,13 @@ func (x *BenchReply) GetBytesPerSecond() uint64 {
 		return x.BytesPerSecond
 	}
 	return 0
+}
+
+func (x *BenchReply) GetInterfaces() []byte {
+	if x != nil {
+		return x.Interfaces
+	}
+	return nil
 }
 
 type DriveSpeed struct {
@@ -295,12 +303,15 @@ const file_wire_wirepb_bench_proto_rawDesc = "" +
 	"\freceive_from\x18\x04 \x01(\rH\x00R\vreceiveFrom\x12\x1f\n" +
 	"\n" +
 	"send_bytes\x18\x05 \x01(\rH\x00R\tsendBytesB\x06\n" +
-	"\x04step\"\x82\x01\n" +
+	"\x04step\"\xa2\x01\n" +
 	"\n" +
 	"BenchReply\x121\n" +
 	"\x06drives\x18\x01 \x03(\v2\x19.claudefs.wire.DriveSpeedR\x06drives\x12\x17\n" +
 	"\async_ns\x18\x02 \x01(\x04R\x06syncNs\x12(\n" +
-	"\x10bytes_per_second\x18\x03 \x01(\x04R\x0ebytesPerSecond\"\x86\x01\n" +
+	"\x10bytes_per_second\x18\x03 \x01(\x04R\x0ebytesPerSecond\x12\x1e\n" +
+	"\n" +
+	"interfaces\x18\x0e \x01(\fR\n" +
+	"interfaces\"\x86\x01\n" +
 	"\n" +
 	"DriveSpeed\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +

@@ -73,7 +73,7 @@ func (x AccessKeys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessKeys_Action.Descriptor instead.
 func (AccessKeys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80, 0}
 }
 
 type Backup_Action int32
@@ -128,7 +128,7 @@ func (x Backup_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Backup_Action.Descriptor instead.
 func (Backup_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82, 0}
 }
 
 type Keys_Action int32
@@ -180,7 +180,7 @@ func (x Keys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Keys_Action.Descriptor instead.
 func (Keys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84, 0}
 }
 
 // Hello opens every connection, in both directions.
@@ -206,6 +206,10 @@ type Hello struct {
 	Optional          bool   `protobuf:"varint,16,opt,name=optional,proto3" json:"optional,omitempty"`                                             // from a client: it has another connection, so a busy server may refuse this one
 	// From a client: the address to relay this connection to. From a server: it agrees.
 	Relay         string `protobuf:"bytes,17,opt,name=relay,proto3" json:"relay,omitempty"`
+	Route         *Route `protobuf:"bytes,30,opt,name=route,proto3" json:"route,omitempty"`                                 // from a server, also one that dials; absent if it has only one address
+	Locate        string `protobuf:"bytes,31,opt,name=locate,proto3" json:"locate,omitempty"`                               // from a client: the main address of a server whose route it asks for
+	Located       *Route `protobuf:"bytes,32,opt,name=located,proto3" json:"located,omitempty"`                             // from a server: that route, if it knows it
+	HasRoutes     *bool  `protobuf:"varint,33,opt,name=has_routes,json=hasRoutes,proto3,oneof" json:"has_routes,omitempty"` // from a server that answers locate: it knows some route
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -359,6 +363,209 @@ func (x *Hello) GetRelay() string {
 	return ""
 }
 
+func (x *Hello) GetRoute() *Route {
+	if x != nil {
+		return x.Route
+	}
+	return nil
+}
+
+func (x *Hello) GetLocate() string {
+	if x != nil {
+		return x.Locate
+	}
+	return ""
+}
+
+func (x *Hello) GetLocated() *Route {
+	if x != nil {
+		return x.Located
+	}
+	return nil
+}
+
+func (x *Hello) GetHasRoutes() bool {
+	if x != nil && x.HasRoutes != nil {
+		return *x.HasRoutes
+	}
+	return false
+}
+
+// Route lists the addresses of one server.
+type Route struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	Addr          string                 `protobuf:"bytes,2,opt,name=addr,proto3" json:"addr,omitempty"` // the main address, as in the map
+	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"` // HOST:PORT with its host name, if addr has none
+	Paths         []*NetworkPath         `protobuf:"bytes,4,rep,name=paths,proto3" json:"paths,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Route) Reset() {
+	*x = Route{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Route) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Route) ProtoMessage() {}
+
+func (x *Route) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Route.ProtoReflect.Descriptor instead.
+func (*Route) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Route) GetNode() uint32 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *Route) GetAddr() string {
+	if x != nil {
+		return x.Addr
+	}
+	return ""
+}
+
+func (x *Route) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Route) GetPaths() []*NetworkPath {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+// NetworkPath is a server's address in one of its networks.
+type NetworkPath struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Addr          string                 `protobuf:"bytes,1,opt,name=addr,proto3" json:"addr,omitempty"`       // IP:PORT
+	Network       string                 `protobuf:"bytes,2,opt,name=network,proto3" json:"network,omitempty"` // in CIDR notation
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NetworkPath) Reset() {
+	*x = NetworkPath{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NetworkPath) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NetworkPath) ProtoMessage() {}
+
+func (x *NetworkPath) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NetworkPath.ProtoReflect.Descriptor instead.
+func (*NetworkPath) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *NetworkPath) GetAddr() string {
+	if x != nil {
+		return x.Addr
+	}
+	return ""
+}
+
+func (x *NetworkPath) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
+// FailedPath is an address at which the sender cannot reach a server, although another one works.
+type FailedPath struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	Addr          string                 `protobuf:"bytes,2,opt,name=addr,proto3" json:"addr,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailedPath) Reset() {
+	*x = FailedPath{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailedPath) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailedPath) ProtoMessage() {}
+
+func (x *FailedPath) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailedPath.ProtoReflect.Descriptor instead.
+func (*FailedPath) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *FailedPath) GetNode() uint32 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *FailedPath) GetAddr() string {
+	if x != nil {
+		return x.Addr
+	}
+	return ""
+}
+
 // Error is the body of a reply frame whose error flag is set.
 type Error struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -372,7 +579,7 @@ type Error struct {
 
 func (x *Error) Reset() {
 	*x = Error{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[1]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -384,7 +591,7 @@ func (x *Error) String() string {
 func (*Error) ProtoMessage() {}
 
 func (x *Error) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[1]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -397,7 +604,7 @@ func (x *Error) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Error.ProtoReflect.Descriptor instead.
 func (*Error) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{1}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Error) GetKind() uint32 {
@@ -436,7 +643,7 @@ type Empty struct {
 
 func (x *Empty) Reset() {
 	*x = Empty{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[2]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -448,7 +655,7 @@ func (x *Empty) String() string {
 func (*Empty) ProtoMessage() {}
 
 func (x *Empty) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[2]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -461,7 +668,7 @@ func (x *Empty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Empty.ProtoReflect.Descriptor instead.
 func (*Empty) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{2}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{5}
 }
 
 type Attr struct {
@@ -492,7 +699,7 @@ type Attr struct {
 
 func (x *Attr) Reset() {
 	*x = Attr{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[3]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -504,7 +711,7 @@ func (x *Attr) String() string {
 func (*Attr) ProtoMessage() {}
 
 func (x *Attr) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[3]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -517,7 +724,7 @@ func (x *Attr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attr.ProtoReflect.Descriptor instead.
 func (*Attr) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{3}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Attr) GetIno() uint64 {
@@ -678,7 +885,7 @@ type Extent struct {
 
 func (x *Extent) Reset() {
 	*x = Extent{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[4]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -690,7 +897,7 @@ func (x *Extent) String() string {
 func (*Extent) ProtoMessage() {}
 
 func (x *Extent) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[4]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -703,7 +910,7 @@ func (x *Extent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extent.ProtoReflect.Descriptor instead.
 func (*Extent) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{4}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Extent) GetOff() uint64 {
@@ -786,7 +993,7 @@ type PGEpoch struct {
 
 func (x *PGEpoch) Reset() {
 	*x = PGEpoch{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[5]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -798,7 +1005,7 @@ func (x *PGEpoch) String() string {
 func (*PGEpoch) ProtoMessage() {}
 
 func (x *PGEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[5]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -811,7 +1018,7 @@ func (x *PGEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PGEpoch.ProtoReflect.Descriptor instead.
 func (*PGEpoch) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{5}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *PGEpoch) GetPg() uint32 {
@@ -872,7 +1079,7 @@ type Op struct {
 
 func (x *Op) Reset() {
 	*x = Op{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[6]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -884,7 +1091,7 @@ func (x *Op) String() string {
 func (*Op) ProtoMessage() {}
 
 func (x *Op) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[6]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -897,7 +1104,7 @@ func (x *Op) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Op.ProtoReflect.Descriptor instead.
 func (*Op) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{6}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Op) GetKind() uint32 {
@@ -1171,7 +1378,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[7]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1183,7 +1390,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[7]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1196,7 +1403,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{7}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Command) GetSession() uint64 {
@@ -1287,7 +1494,7 @@ type LeaderTime struct {
 
 func (x *LeaderTime) Reset() {
 	*x = LeaderTime{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[8]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1299,7 +1506,7 @@ func (x *LeaderTime) String() string {
 func (*LeaderTime) ProtoMessage() {}
 
 func (x *LeaderTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[8]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1312,7 +1519,7 @@ func (x *LeaderTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderTime.ProtoReflect.Descriptor instead.
 func (*LeaderTime) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{8}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LeaderTime) GetTerm() uint64 {
@@ -1342,7 +1549,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[9]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1354,7 +1561,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[9]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1367,7 +1574,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{9}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Result) GetAttr() *Attr {
@@ -1418,7 +1625,7 @@ type Reply struct {
 
 func (x *Reply) Reset() {
 	*x = Reply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[10]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1430,7 +1637,7 @@ func (x *Reply) String() string {
 func (*Reply) ProtoMessage() {}
 
 func (x *Reply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[10]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1443,7 +1650,7 @@ func (x *Reply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reply.ProtoReflect.Descriptor instead.
 func (*Reply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{10}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Reply) GetKind() uint32 {
@@ -1534,7 +1741,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[11]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1546,7 +1753,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[11]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1559,7 +1766,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{11}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Query) GetKind() uint32 {
@@ -1888,7 +2095,7 @@ type Scan struct {
 
 func (x *Scan) Reset() {
 	*x = Scan{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[12]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1900,7 +2107,7 @@ func (x *Scan) String() string {
 func (*Scan) ProtoMessage() {}
 
 func (x *Scan) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[12]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1913,7 +2120,7 @@ func (x *Scan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scan.ProtoReflect.Descriptor instead.
 func (*Scan) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{12}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Scan) GetKind() uint32 {
@@ -1948,7 +2155,7 @@ type Subscription struct {
 
 func (x *Subscription) Reset() {
 	*x = Subscription{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[13]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1960,7 +2167,7 @@ func (x *Subscription) String() string {
 func (*Subscription) ProtoMessage() {}
 
 func (x *Subscription) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[13]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1973,7 +2180,7 @@ func (x *Subscription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Subscription.ProtoReflect.Descriptor instead.
 func (*Subscription) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{13}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Subscription) GetId() uint64 {
@@ -2008,7 +2215,7 @@ type StripeRef struct {
 
 func (x *StripeRef) Reset() {
 	*x = StripeRef{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[14]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2020,7 +2227,7 @@ func (x *StripeRef) String() string {
 func (*StripeRef) ProtoMessage() {}
 
 func (x *StripeRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[14]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2033,7 +2240,7 @@ func (x *StripeRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StripeRef.ProtoReflect.Descriptor instead.
 func (*StripeRef) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{14}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *StripeRef) GetPg() uint32 {
@@ -2070,7 +2277,7 @@ type StripeInfo struct {
 
 func (x *StripeInfo) Reset() {
 	*x = StripeInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[15]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2082,7 +2289,7 @@ func (x *StripeInfo) String() string {
 func (*StripeInfo) ProtoMessage() {}
 
 func (x *StripeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[15]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2095,7 +2302,7 @@ func (x *StripeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StripeInfo.ProtoReflect.Descriptor instead.
 func (*StripeInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{15}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *StripeInfo) GetRef() *StripeRef {
@@ -2144,7 +2351,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[16]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2156,7 +2363,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[16]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2169,7 +2376,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{16}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Window) GetIno() uint64 {
@@ -2204,7 +2411,7 @@ type GroupUsage struct {
 
 func (x *GroupUsage) Reset() {
 	*x = GroupUsage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[17]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2216,7 +2423,7 @@ func (x *GroupUsage) String() string {
 func (*GroupUsage) ProtoMessage() {}
 
 func (x *GroupUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[17]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2229,7 +2436,7 @@ func (x *GroupUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupUsage.ProtoReflect.Descriptor instead.
 func (*GroupUsage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{17}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GroupUsage) GetPg() uint32 {
@@ -2267,7 +2474,7 @@ type Dirent struct {
 
 func (x *Dirent) Reset() {
 	*x = Dirent{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[18]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2279,7 +2486,7 @@ func (x *Dirent) String() string {
 func (*Dirent) ProtoMessage() {}
 
 func (x *Dirent) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[18]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2292,7 +2499,7 @@ func (x *Dirent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Dirent.ProtoReflect.Descriptor instead.
 func (*Dirent) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{18}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Dirent) GetName() []byte {
@@ -2348,7 +2555,7 @@ type ACLs struct {
 
 func (x *ACLs) Reset() {
 	*x = ACLs{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2360,7 +2567,7 @@ func (x *ACLs) String() string {
 func (*ACLs) ProtoMessage() {}
 
 func (x *ACLs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2373,7 +2580,7 @@ func (x *ACLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ACLs.ProtoReflect.Descriptor instead.
 func (*ACLs) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{19}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ACLs) GetAccessAcl() []byte {
@@ -2402,7 +2609,7 @@ type Statfs struct {
 
 func (x *Statfs) Reset() {
 	*x = Statfs{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2414,7 +2621,7 @@ func (x *Statfs) String() string {
 func (*Statfs) ProtoMessage() {}
 
 func (x *Statfs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2427,7 +2634,7 @@ func (x *Statfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Statfs.ProtoReflect.Descriptor instead.
 func (*Statfs) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{20}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Statfs) GetTotalBytes() uint64 {
@@ -2470,7 +2677,7 @@ type Freed struct {
 
 func (x *Freed) Reset() {
 	*x = Freed{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2482,7 +2689,7 @@ func (x *Freed) String() string {
 func (*Freed) ProtoMessage() {}
 
 func (x *Freed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2495,7 +2702,7 @@ func (x *Freed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freed.ProtoReflect.Descriptor instead.
 func (*Freed) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{21}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Freed) GetPos() uint64 {
@@ -2578,7 +2785,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2590,7 +2797,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2603,7 +2810,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{22}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Answer) GetKind() uint32 {
@@ -2924,7 +3131,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2936,7 +3143,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2949,7 +3156,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{23}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Quota) GetBytes() uint64 {
@@ -2985,7 +3192,7 @@ type Volume struct {
 
 func (x *Volume) Reset() {
 	*x = Volume{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2997,7 +3204,7 @@ func (x *Volume) String() string {
 func (*Volume) ProtoMessage() {}
 
 func (x *Volume) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3010,7 +3217,7 @@ func (x *Volume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Volume.ProtoReflect.Descriptor instead.
 func (*Volume) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{24}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Volume) GetId() uint32 {
@@ -3107,7 +3314,7 @@ type DirSnapshot struct {
 
 func (x *DirSnapshot) Reset() {
 	*x = DirSnapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3119,7 +3326,7 @@ func (x *DirSnapshot) String() string {
 func (*DirSnapshot) ProtoMessage() {}
 
 func (x *DirSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3132,7 +3339,7 @@ func (x *DirSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirSnapshot.ProtoReflect.Descriptor instead.
 func (*DirSnapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{25}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DirSnapshot) GetId() uint64 {
@@ -3205,7 +3412,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3217,7 +3424,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3230,7 +3437,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{26}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Schedule) GetDir() uint64 {
@@ -3290,7 +3497,7 @@ type BackupRecord struct {
 
 func (x *BackupRecord) Reset() {
 	*x = BackupRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3302,7 +3509,7 @@ func (x *BackupRecord) String() string {
 func (*BackupRecord) ProtoMessage() {}
 
 func (x *BackupRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3315,7 +3522,7 @@ func (x *BackupRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRecord.ProtoReflect.Descriptor instead.
 func (*BackupRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{27}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BackupRecord) GetId() uint64 {
@@ -3374,7 +3581,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3386,7 +3593,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3399,7 +3606,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{28}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Version) GetTime() uint64 {
@@ -3456,7 +3663,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3468,7 +3675,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3481,7 +3688,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{29}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Link) GetDir() uint64 {
@@ -3522,7 +3729,7 @@ type Xattr struct {
 
 func (x *Xattr) Reset() {
 	*x = Xattr{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3534,7 +3741,7 @@ func (x *Xattr) String() string {
 func (*Xattr) ProtoMessage() {}
 
 func (x *Xattr) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3547,7 +3754,7 @@ func (x *Xattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattr.ProtoReflect.Descriptor instead.
 func (*Xattr) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{30}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Xattr) GetName() []byte {
@@ -3580,7 +3787,7 @@ type ScannedInode struct {
 
 func (x *ScannedInode) Reset() {
 	*x = ScannedInode{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3592,7 +3799,7 @@ func (x *ScannedInode) String() string {
 func (*ScannedInode) ProtoMessage() {}
 
 func (x *ScannedInode) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3605,7 +3812,7 @@ func (x *ScannedInode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScannedInode.ProtoReflect.Descriptor instead.
 func (*ScannedInode) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{31}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ScannedInode) GetAttr() *Attr {
@@ -3675,7 +3882,7 @@ type ExtentRow struct {
 
 func (x *ExtentRow) Reset() {
 	*x = ExtentRow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3687,7 +3894,7 @@ func (x *ExtentRow) String() string {
 func (*ExtentRow) ProtoMessage() {}
 
 func (x *ExtentRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3700,7 +3907,7 @@ func (x *ExtentRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtentRow.ProtoReflect.Descriptor instead.
 func (*ExtentRow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{32}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ExtentRow) GetIno() uint64 {
@@ -3734,7 +3941,7 @@ type MixedRow struct {
 
 func (x *MixedRow) Reset() {
 	*x = MixedRow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3746,7 +3953,7 @@ func (x *MixedRow) String() string {
 func (*MixedRow) ProtoMessage() {}
 
 func (x *MixedRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3759,7 +3966,7 @@ func (x *MixedRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MixedRow.ProtoReflect.Descriptor instead.
 func (*MixedRow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{33}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *MixedRow) GetRow() *ExtentRow {
@@ -3787,7 +3994,7 @@ type Opened struct {
 
 func (x *Opened) Reset() {
 	*x = Opened{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3799,7 +4006,7 @@ func (x *Opened) String() string {
 func (*Opened) ProtoMessage() {}
 
 func (x *Opened) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3812,7 +4019,7 @@ func (x *Opened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opened.ProtoReflect.Descriptor instead.
 func (*Opened) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{34}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Opened) GetAttr() *Attr {
@@ -3852,7 +4059,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3864,7 +4071,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3877,7 +4084,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{35}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Lock) GetKind() uint32 {
@@ -3967,7 +4174,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3979,7 +4186,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3992,7 +4199,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{36}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Change) GetIndex() uint64 {
@@ -4169,7 +4376,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4181,7 +4388,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4194,7 +4401,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{37}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Consumer) GetName() []byte {
@@ -4252,7 +4459,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4264,7 +4471,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4277,7 +4484,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{38}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SessionInfo) GetId() uint64 {
@@ -4377,7 +4584,7 @@ type Watch struct {
 
 func (x *Watch) Reset() {
 	*x = Watch{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4389,7 +4596,7 @@ func (x *Watch) String() string {
 func (*Watch) ProtoMessage() {}
 
 func (x *Watch) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4402,7 +4609,7 @@ func (x *Watch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watch.ProtoReflect.Descriptor instead.
 func (*Watch) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{39}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Watch) GetSession() uint64 {
@@ -4445,7 +4652,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4457,7 +4664,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4470,7 +4677,7 @@ func (x *Ack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ack.ProtoReflect.Descriptor instead.
 func (*Ack) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{40}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Ack) GetId() uint64 {
@@ -4511,7 +4718,7 @@ type WatchReply struct {
 
 func (x *WatchReply) Reset() {
 	*x = WatchReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4523,7 +4730,7 @@ func (x *WatchReply) String() string {
 func (*WatchReply) ProtoMessage() {}
 
 func (x *WatchReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4536,7 +4743,7 @@ func (x *WatchReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchReply.ProtoReflect.Descriptor instead.
 func (*WatchReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{41}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *WatchReply) GetEpoch() uint64 {
@@ -4572,7 +4779,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4584,7 +4791,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4597,7 +4804,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{42}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Recall) GetId() uint64 {
@@ -4683,7 +4890,7 @@ type WaitLock struct {
 
 func (x *WaitLock) Reset() {
 	*x = WaitLock{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4695,7 +4902,7 @@ func (x *WaitLock) String() string {
 func (*WaitLock) ProtoMessage() {}
 
 func (x *WaitLock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4708,7 +4915,7 @@ func (x *WaitLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitLock.ProtoReflect.Descriptor instead.
 func (*WaitLock) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{43}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *WaitLock) GetSession() uint64 {
@@ -4743,7 +4950,7 @@ type CA struct {
 
 func (x *CA) Reset() {
 	*x = CA{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4755,7 +4962,7 @@ func (x *CA) String() string {
 func (*CA) ProtoMessage() {}
 
 func (x *CA) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4768,7 +4975,7 @@ func (x *CA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CA.ProtoReflect.Descriptor instead.
 func (*CA) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{44}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *CA) GetCert() []byte {
@@ -4808,7 +5015,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4820,7 +5027,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4833,7 +5040,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{45}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Token) GetId() []byte {
@@ -4909,7 +5116,7 @@ type Enrolled struct {
 
 func (x *Enrolled) Reset() {
 	*x = Enrolled{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4921,7 +5128,7 @@ func (x *Enrolled) String() string {
 func (*Enrolled) ProtoMessage() {}
 
 func (x *Enrolled) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4934,7 +5141,7 @@ func (x *Enrolled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enrolled.ProtoReflect.Descriptor instead.
 func (*Enrolled) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Enrolled) GetKey() []byte {
@@ -5010,7 +5217,7 @@ type Enrol struct {
 
 func (x *Enrol) Reset() {
 	*x = Enrol{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5022,7 +5229,7 @@ func (x *Enrol) String() string {
 func (*Enrol) ProtoMessage() {}
 
 func (x *Enrol) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5035,7 +5242,7 @@ func (x *Enrol) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enrol.ProtoReflect.Descriptor instead.
 func (*Enrol) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Enrol) GetToken() string {
@@ -5100,7 +5307,7 @@ type EnrolReply struct {
 
 func (x *EnrolReply) Reset() {
 	*x = EnrolReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5112,7 +5319,7 @@ func (x *EnrolReply) String() string {
 func (*EnrolReply) ProtoMessage() {}
 
 func (x *EnrolReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5125,7 +5332,7 @@ func (x *EnrolReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrolReply.ProtoReflect.Descriptor instead.
 func (*EnrolReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *EnrolReply) GetCert() []byte {
@@ -5176,7 +5383,7 @@ type JoinQuery struct {
 
 func (x *JoinQuery) Reset() {
 	*x = JoinQuery{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5188,7 +5395,7 @@ func (x *JoinQuery) String() string {
 func (*JoinQuery) ProtoMessage() {}
 
 func (x *JoinQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5201,7 +5408,7 @@ func (x *JoinQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinQuery.ProtoReflect.Descriptor instead.
 func (*JoinQuery) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *JoinQuery) GetNonce() []byte {
@@ -5246,7 +5453,7 @@ type JoinOffer struct {
 
 func (x *JoinOffer) Reset() {
 	*x = JoinOffer{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5258,7 +5465,7 @@ func (x *JoinOffer) String() string {
 func (*JoinOffer) ProtoMessage() {}
 
 func (x *JoinOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5271,7 +5478,7 @@ func (x *JoinOffer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinOffer.ProtoReflect.Descriptor instead.
 func (*JoinOffer) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *JoinOffer) GetSeeds() []string {
@@ -5326,7 +5533,7 @@ type RateLimit struct {
 
 func (x *RateLimit) Reset() {
 	*x = RateLimit{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5338,7 +5545,7 @@ func (x *RateLimit) String() string {
 func (*RateLimit) ProtoMessage() {}
 
 func (x *RateLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5351,7 +5558,7 @@ func (x *RateLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateLimit.ProtoReflect.Descriptor instead.
 func (*RateLimit) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RateLimit) GetOps() uint64 {
@@ -5380,7 +5587,7 @@ type GrantVolume struct {
 
 func (x *GrantVolume) Reset() {
 	*x = GrantVolume{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5392,7 +5599,7 @@ func (x *GrantVolume) String() string {
 func (*GrantVolume) ProtoMessage() {}
 
 func (x *GrantVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5405,7 +5612,7 @@ func (x *GrantVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantVolume.ProtoReflect.Descriptor instead.
 func (*GrantVolume) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *GrantVolume) GetVolume() uint32 {
@@ -5451,7 +5658,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5463,7 +5670,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5476,7 +5683,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Grant) GetId() uint64 {
@@ -5538,7 +5745,7 @@ type GrantAncestor struct {
 
 func (x *GrantAncestor) Reset() {
 	*x = GrantAncestor{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5550,7 +5757,7 @@ func (x *GrantAncestor) String() string {
 func (*GrantAncestor) ProtoMessage() {}
 
 func (x *GrantAncestor) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5563,7 +5770,7 @@ func (x *GrantAncestor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantAncestor.ProtoReflect.Descriptor instead.
 func (*GrantAncestor) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *GrantAncestor) GetPath() []byte {
@@ -5591,7 +5798,7 @@ type Confinement struct {
 
 func (x *Confinement) Reset() {
 	*x = Confinement{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5603,7 +5810,7 @@ func (x *Confinement) String() string {
 func (*Confinement) ProtoMessage() {}
 
 func (x *Confinement) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5616,7 +5823,7 @@ func (x *Confinement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confinement.ProtoReflect.Descriptor instead.
 func (*Confinement) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Confinement) GetGrant() *Grant {
@@ -5653,7 +5860,7 @@ type AncestorPermissions struct {
 
 func (x *AncestorPermissions) Reset() {
 	*x = AncestorPermissions{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5665,7 +5872,7 @@ func (x *AncestorPermissions) String() string {
 func (*AncestorPermissions) ProtoMessage() {}
 
 func (x *AncestorPermissions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5678,7 +5885,7 @@ func (x *AncestorPermissions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AncestorPermissions.ProtoReflect.Descriptor instead.
 func (*AncestorPermissions) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AncestorPermissions) GetPath() []byte {
@@ -5729,7 +5936,7 @@ type EndingToken struct {
 
 func (x *EndingToken) Reset() {
 	*x = EndingToken{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5741,7 +5948,7 @@ func (x *EndingToken) String() string {
 func (*EndingToken) ProtoMessage() {}
 
 func (x *EndingToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5754,7 +5961,7 @@ func (x *EndingToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndingToken.ProtoReflect.Descriptor instead.
 func (*EndingToken) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *EndingToken) GetId() []byte {
@@ -5798,7 +6005,7 @@ type GrantFault struct {
 
 func (x *GrantFault) Reset() {
 	*x = GrantFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5810,7 +6017,7 @@ func (x *GrantFault) String() string {
 func (*GrantFault) ProtoMessage() {}
 
 func (x *GrantFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5823,7 +6030,7 @@ func (x *GrantFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantFault.ProtoReflect.Descriptor instead.
 func (*GrantFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *GrantFault) GetKind() uint32 {
@@ -5864,7 +6071,7 @@ type ClientLimit struct {
 
 func (x *ClientLimit) Reset() {
 	*x = ClientLimit{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5876,7 +6083,7 @@ func (x *ClientLimit) String() string {
 func (*ClientLimit) ProtoMessage() {}
 
 func (x *ClientLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5889,7 +6096,7 @@ func (x *ClientLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientLimit.ProtoReflect.Descriptor instead.
 func (*ClientLimit) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ClientLimit) GetKey() []byte {
@@ -5918,7 +6125,7 @@ type AccessRules struct {
 
 func (x *AccessRules) Reset() {
 	*x = AccessRules{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5930,7 +6137,7 @@ func (x *AccessRules) String() string {
 func (*AccessRules) ProtoMessage() {}
 
 func (x *AccessRules) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5943,7 +6150,7 @@ func (x *AccessRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRules.ProtoReflect.Descriptor instead.
 func (*AccessRules) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *AccessRules) GetVersion() uint64 {
@@ -5978,7 +6185,7 @@ type GrantRule struct {
 
 func (x *GrantRule) Reset() {
 	*x = GrantRule{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5990,7 +6197,7 @@ func (x *GrantRule) String() string {
 func (*GrantRule) ProtoMessage() {}
 
 func (x *GrantRule) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6003,7 +6210,7 @@ func (x *GrantRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantRule.ProtoReflect.Descriptor instead.
 func (*GrantRule) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *GrantRule) GetId() uint64 {
@@ -6040,7 +6247,7 @@ type OwnerQuota struct {
 
 func (x *OwnerQuota) Reset() {
 	*x = OwnerQuota{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6052,7 +6259,7 @@ func (x *OwnerQuota) String() string {
 func (*OwnerQuota) ProtoMessage() {}
 
 func (x *OwnerQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6065,7 +6272,7 @@ func (x *OwnerQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerQuota.ProtoReflect.Descriptor instead.
 func (*OwnerQuota) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *OwnerQuota) GetKind() uint32 {
@@ -6118,7 +6325,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6130,7 +6337,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6143,7 +6350,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Node) GetId() uint32 {
@@ -6212,7 +6419,7 @@ type Device struct {
 
 func (x *Device) Reset() {
 	*x = Device{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6224,7 +6431,7 @@ func (x *Device) String() string {
 func (*Device) ProtoMessage() {}
 
 func (x *Device) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6237,7 +6444,7 @@ func (x *Device) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Device.ProtoReflect.Descriptor instead.
 func (*Device) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Device) GetId() uint32 {
@@ -6314,7 +6521,7 @@ type Slot struct {
 
 func (x *Slot) Reset() {
 	*x = Slot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6326,7 +6533,7 @@ func (x *Slot) String() string {
 func (*Slot) ProtoMessage() {}
 
 func (x *Slot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6339,7 +6546,7 @@ func (x *Slot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slot.ProtoReflect.Descriptor instead.
 func (*Slot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Slot) GetDevice() uint32 {
@@ -6379,7 +6586,7 @@ type PG struct {
 
 func (x *PG) Reset() {
 	*x = PG{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6391,7 +6598,7 @@ func (x *PG) String() string {
 func (*PG) ProtoMessage() {}
 
 func (x *PG) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6404,7 +6611,7 @@ func (x *PG) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PG.ProtoReflect.Descriptor instead.
 func (*PG) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *PG) GetId() uint32 {
@@ -6496,7 +6703,7 @@ type Map struct {
 
 func (x *Map) Reset() {
 	*x = Map{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6508,7 +6715,7 @@ func (x *Map) String() string {
 func (*Map) ProtoMessage() {}
 
 func (x *Map) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6521,7 +6728,7 @@ func (x *Map) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Map.ProtoReflect.Descriptor instead.
 func (*Map) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Map) GetClusterId() string {
@@ -6706,7 +6913,7 @@ type SparseMap struct {
 
 func (x *SparseMap) Reset() {
 	*x = SparseMap{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6718,7 +6925,7 @@ func (x *SparseMap) String() string {
 func (*SparseMap) ProtoMessage() {}
 
 func (x *SparseMap) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6731,7 +6938,7 @@ func (x *SparseMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SparseMap.ProtoReflect.Descriptor instead.
 func (*SparseMap) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *SparseMap) GetDroppedNodes() []uint32 {
@@ -6785,7 +6992,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6797,7 +7004,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6810,7 +7017,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Settings) GetRedundancy() uint32 {
@@ -6887,7 +7094,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6899,7 +7106,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6912,7 +7119,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Job) GetDevice() uint32 {
@@ -7016,13 +7223,14 @@ type Heartbeat struct {
 	BackupsGiveWay    bool                   `protobuf:"varint,42,opt,name=backups_give_way,json=backupsGiveWay,proto3" json:"backups_give_way,omitempty"`          // from a server: it would replace the scheduled backups to free space
 	Use               *UseReport             `protobuf:"bytes,43,opt,name=use,proto3" json:"use,omitempty"`                                                         // from a client; absent from an older one
 	StoppedJobs       uint32                 `protobuf:"varint,44,opt,name=stopped_jobs,json=stoppedJobs,proto3" json:"stopped_jobs,omitempty"`                     // from a client: the running jobs that a loss has stopped
+	FailedPaths       []*FailedPath          `protobuf:"bytes,90,rep,name=failed_paths,json=failedPaths,proto3" json:"failed_paths,omitempty"`                      // from a client
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7034,7 +7242,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7047,7 +7255,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -7246,6 +7454,13 @@ func (x *Heartbeat) GetStoppedJobs() uint32 {
 	return 0
 }
 
+func (x *Heartbeat) GetFailedPaths() []*FailedPath {
+	if x != nil {
+		return x.FailedPaths
+	}
+	return nil
+}
+
 // MountRecovery counts what a mount lost with its daemon. If both are 0, the losses are unknown.
 type MountRecovery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7257,7 +7472,7 @@ type MountRecovery struct {
 
 func (x *MountRecovery) Reset() {
 	*x = MountRecovery{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7269,7 +7484,7 @@ func (x *MountRecovery) String() string {
 func (*MountRecovery) ProtoMessage() {}
 
 func (x *MountRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7282,7 +7497,7 @@ func (x *MountRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRecovery.ProtoReflect.Descriptor instead.
 func (*MountRecovery) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *MountRecovery) GetLostInodes() uint32 {
@@ -7314,7 +7529,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7326,7 +7541,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7339,7 +7554,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Gateway) GetSession() uint64 {
@@ -7394,7 +7609,7 @@ type Gateways struct {
 
 func (x *Gateways) Reset() {
 	*x = Gateways{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7406,7 +7621,7 @@ func (x *Gateways) String() string {
 func (*Gateways) ProtoMessage() {}
 
 func (x *Gateways) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7419,7 +7634,7 @@ func (x *Gateways) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateways.ProtoReflect.Descriptor instead.
 func (*Gateways) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Gateways) GetKeyPurpose() string {
@@ -7439,7 +7654,7 @@ type GatewaysReply struct {
 
 func (x *GatewaysReply) Reset() {
 	*x = GatewaysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7451,7 +7666,7 @@ func (x *GatewaysReply) String() string {
 func (*GatewaysReply) ProtoMessage() {}
 
 func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7464,7 +7679,7 @@ func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewaysReply.ProtoReflect.Descriptor instead.
 func (*GatewaysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *GatewaysReply) GetGateways() []*Gateway {
@@ -7497,7 +7712,7 @@ type AccessKey struct {
 
 func (x *AccessKey) Reset() {
 	*x = AccessKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7509,7 +7724,7 @@ func (x *AccessKey) String() string {
 func (*AccessKey) ProtoMessage() {}
 
 func (x *AccessKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7522,7 +7737,7 @@ func (x *AccessKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
 func (*AccessKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *AccessKey) GetId() string {
@@ -7585,7 +7800,7 @@ type AccessKeys struct {
 
 func (x *AccessKeys) Reset() {
 	*x = AccessKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7597,7 +7812,7 @@ func (x *AccessKeys) String() string {
 func (*AccessKeys) ProtoMessage() {}
 
 func (x *AccessKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7610,7 +7825,7 @@ func (x *AccessKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeys.ProtoReflect.Descriptor instead.
 func (*AccessKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *AccessKeys) GetAction() AccessKeys_Action {
@@ -7636,7 +7851,7 @@ type AccessKeysReply struct {
 
 func (x *AccessKeysReply) Reset() {
 	*x = AccessKeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7648,7 +7863,7 @@ func (x *AccessKeysReply) String() string {
 func (*AccessKeysReply) ProtoMessage() {}
 
 func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7661,7 +7876,7 @@ func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeysReply.ProtoReflect.Descriptor instead.
 func (*AccessKeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *AccessKeysReply) GetKeys() []*AccessKey {
@@ -7689,7 +7904,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7701,7 +7916,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7714,7 +7929,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Backup) GetAction() Backup_Action {
@@ -7785,7 +8000,7 @@ type BackupReply struct {
 
 func (x *BackupReply) Reset() {
 	*x = BackupReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7797,7 +8012,7 @@ func (x *BackupReply) String() string {
 func (*BackupReply) ProtoMessage() {}
 
 func (x *BackupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7810,7 +8025,7 @@ func (x *BackupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReply.ProtoReflect.Descriptor instead.
 func (*BackupReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *BackupReply) GetData() []byte {
@@ -7846,7 +8061,7 @@ type Keys struct {
 
 func (x *Keys) Reset() {
 	*x = Keys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7858,7 +8073,7 @@ func (x *Keys) String() string {
 func (*Keys) ProtoMessage() {}
 
 func (x *Keys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7871,7 +8086,7 @@ func (x *Keys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Keys.ProtoReflect.Descriptor instead.
 func (*Keys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Keys) GetAction() Keys_Action {
@@ -7909,7 +8124,7 @@ type KeysReply struct {
 
 func (x *KeysReply) Reset() {
 	*x = KeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7921,7 +8136,7 @@ func (x *KeysReply) String() string {
 func (*KeysReply) ProtoMessage() {}
 
 func (x *KeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7934,7 +8149,7 @@ func (x *KeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeysReply.ProtoReflect.Descriptor instead.
 func (*KeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *KeysReply) GetGroups() []*GroupKey {
@@ -7991,7 +8206,7 @@ type GroupKey struct {
 
 func (x *GroupKey) Reset() {
 	*x = GroupKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8003,7 +8218,7 @@ func (x *GroupKey) String() string {
 func (*GroupKey) ProtoMessage() {}
 
 func (x *GroupKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8016,7 +8231,7 @@ func (x *GroupKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupKey.ProtoReflect.Descriptor instead.
 func (*GroupKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *GroupKey) GetGroup() uint32 {
@@ -8058,7 +8273,7 @@ type DataKey struct {
 
 func (x *DataKey) Reset() {
 	*x = DataKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8070,7 +8285,7 @@ func (x *DataKey) String() string {
 func (*DataKey) ProtoMessage() {}
 
 func (x *DataKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8083,7 +8298,7 @@ func (x *DataKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataKey.ProtoReflect.Descriptor instead.
 func (*DataKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *DataKey) GetId() uint32 {
@@ -8159,7 +8374,7 @@ type ServerKeys struct {
 
 func (x *ServerKeys) Reset() {
 	*x = ServerKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8171,7 +8386,7 @@ func (x *ServerKeys) String() string {
 func (*ServerKeys) ProtoMessage() {}
 
 func (x *ServerKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8184,7 +8399,7 @@ func (x *ServerKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerKeys.ProtoReflect.Descriptor instead.
 func (*ServerKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ServerKeys) GetNode() uint32 {
@@ -8213,7 +8428,7 @@ type KeyReport struct {
 
 func (x *KeyReport) Reset() {
 	*x = KeyReport{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8225,7 +8440,7 @@ func (x *KeyReport) String() string {
 func (*KeyReport) ProtoMessage() {}
 
 func (x *KeyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8238,7 +8453,7 @@ func (x *KeyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyReport.ProtoReflect.Descriptor instead.
 func (*KeyReport) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *KeyReport) GetMasterKey() []byte {
@@ -8276,7 +8491,7 @@ type SpaceRequest struct {
 
 func (x *SpaceRequest) Reset() {
 	*x = SpaceRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8288,7 +8503,7 @@ func (x *SpaceRequest) String() string {
 func (*SpaceRequest) ProtoMessage() {}
 
 func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8301,7 +8516,7 @@ func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRequest.ProtoReflect.Descriptor instead.
 func (*SpaceRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *SpaceRequest) GetSpent() uint64 {
@@ -8344,7 +8559,7 @@ type SpaceGrant struct {
 
 func (x *SpaceGrant) Reset() {
 	*x = SpaceGrant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8356,7 +8571,7 @@ func (x *SpaceGrant) String() string {
 func (*SpaceGrant) ProtoMessage() {}
 
 func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8369,7 +8584,7 @@ func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceGrant.ProtoReflect.Descriptor instead.
 func (*SpaceGrant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SpaceGrant) GetLimit() uint64 {
@@ -8413,7 +8628,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8425,7 +8640,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8438,7 +8653,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Replica) GetNext() []byte {
@@ -8481,7 +8696,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8493,7 +8708,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8506,7 +8721,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Fill) GetPg() uint32 {
@@ -8550,7 +8765,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8562,7 +8777,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8575,7 +8790,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *HeartbeatReply) GetMapVersion() uint64 {
@@ -8679,7 +8894,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8691,7 +8906,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8704,7 +8919,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Loss) GetNumber() uint64 {
@@ -8779,7 +8994,7 @@ type Replay struct {
 
 func (x *Replay) Reset() {
 	*x = Replay{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8791,7 +9006,7 @@ func (x *Replay) String() string {
 func (*Replay) ProtoMessage() {}
 
 func (x *Replay) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8804,7 +9019,7 @@ func (x *Replay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replay.ProtoReflect.Descriptor instead.
 func (*Replay) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Replay) GetAbsence() uint64 {
@@ -8861,7 +9076,7 @@ type MappedFile struct {
 
 func (x *MappedFile) Reset() {
 	*x = MappedFile{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8873,7 +9088,7 @@ func (x *MappedFile) String() string {
 func (*MappedFile) ProtoMessage() {}
 
 func (x *MappedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8886,7 +9101,7 @@ func (x *MappedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MappedFile.ProtoReflect.Descriptor instead.
 func (*MappedFile) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *MappedFile) GetIno() uint64 {
@@ -8922,7 +9137,7 @@ type Breaks struct {
 
 func (x *Breaks) Reset() {
 	*x = Breaks{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8934,7 +9149,7 @@ func (x *Breaks) String() string {
 func (*Breaks) ProtoMessage() {}
 
 func (x *Breaks) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8947,7 +9162,7 @@ func (x *Breaks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Breaks.ProtoReflect.Descriptor instead.
 func (*Breaks) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Breaks) GetIndex() uint64 {
@@ -8982,7 +9197,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8994,7 +9209,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9007,7 +9222,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *StatusRequest) GetBrief() bool {
@@ -9065,7 +9280,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9077,7 +9292,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9090,7 +9305,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -9380,7 +9595,7 @@ type OverdueSnapshot struct {
 
 func (x *OverdueSnapshot) Reset() {
 	*x = OverdueSnapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9392,7 +9607,7 @@ func (x *OverdueSnapshot) String() string {
 func (*OverdueSnapshot) ProtoMessage() {}
 
 func (x *OverdueSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9405,7 +9620,7 @@ func (x *OverdueSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverdueSnapshot.ProtoReflect.Descriptor instead.
 func (*OverdueSnapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *OverdueSnapshot) GetPath() []byte {
@@ -9455,7 +9670,7 @@ type WriteSpace struct {
 
 func (x *WriteSpace) Reset() {
 	*x = WriteSpace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9467,7 +9682,7 @@ func (x *WriteSpace) String() string {
 func (*WriteSpace) ProtoMessage() {}
 
 func (x *WriteSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9480,7 +9695,7 @@ func (x *WriteSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteSpace.ProtoReflect.Descriptor instead.
 func (*WriteSpace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *WriteSpace) GetFull() bool {
@@ -9515,7 +9730,7 @@ type SpaceRefusal struct {
 
 func (x *SpaceRefusal) Reset() {
 	*x = SpaceRefusal{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9527,7 +9742,7 @@ func (x *SpaceRefusal) String() string {
 func (*SpaceRefusal) ProtoMessage() {}
 
 func (x *SpaceRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9540,7 +9755,7 @@ func (x *SpaceRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRefusal.ProtoReflect.Descriptor instead.
 func (*SpaceRefusal) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SpaceRefusal) GetAgeMs() uint64 {
@@ -9568,7 +9783,7 @@ type FileBackup struct {
 
 func (x *FileBackup) Reset() {
 	*x = FileBackup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9580,7 +9795,7 @@ func (x *FileBackup) String() string {
 func (*FileBackup) ProtoMessage() {}
 
 func (x *FileBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9593,7 +9808,7 @@ func (x *FileBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileBackup.ProtoReflect.Descriptor instead.
 func (*FileBackup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *FileBackup) GetCreatedNs() int64 {
@@ -9639,7 +9854,7 @@ type Admin struct {
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9651,7 +9866,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9664,7 +9879,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -9812,7 +10027,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9824,7 +10039,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9837,7 +10052,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -9883,7 +10098,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9895,7 +10110,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9908,7 +10123,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -9967,7 +10182,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9979,7 +10194,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9992,7 +10207,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *OpStats) GetName() string {
@@ -10040,7 +10255,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10052,7 +10267,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10065,7 +10280,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -10095,7 +10310,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10107,7 +10322,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10120,7 +10335,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -10161,7 +10376,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10173,7 +10388,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10186,7 +10401,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -10206,7 +10421,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10218,7 +10433,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10231,7 +10446,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -10265,7 +10480,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10277,7 +10492,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10290,7 +10505,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -10363,7 +10578,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10375,7 +10590,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10388,7 +10603,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *OpStage) GetName() string {
@@ -10446,13 +10661,15 @@ type InspectReply struct {
 	HostName          []byte                 `protobuf:"bytes,15,opt,name=host_name,json=hostName,proto3" json:"host_name,omitempty"`
 	ClockNs           int64                  `protobuf:"fixed64,16,opt,name=clock_ns,json=clockNs,proto3" json:"clock_ns,omitempty"` // its wall clock
 	Host              *HostReport            `protobuf:"bytes,30,opt,name=host,proto3" json:"host,omitempty"`
+	FailedPaths       []*FailedPath          `protobuf:"bytes,45,rep,name=failed_paths,json=failedPaths,proto3" json:"failed_paths,omitempty"`
+	MissingNetworks   []string               `protobuf:"bytes,46,rep,name=missing_networks,json=missingNetworks,proto3" json:"missing_networks,omitempty"` // of its --networks, those in which it has no address
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10464,7 +10681,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10477,7 +10694,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -10599,6 +10816,20 @@ func (x *InspectReply) GetHost() *HostReport {
 	return nil
 }
 
+func (x *InspectReply) GetFailedPaths() []*FailedPath {
+	if x != nil {
+		return x.FailedPaths
+	}
+	return nil
+}
+
+func (x *InspectReply) GetMissingNetworks() []string {
+	if x != nil {
+		return x.MissingNetworks
+	}
+	return nil
+}
+
 // HostReport describes a server's machine. A time of 0 is unknown.
 type HostReport struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -10614,7 +10845,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10626,7 +10857,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10639,7 +10870,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *HostReport) GetVolatileStorage() []byte {
@@ -10694,7 +10925,7 @@ type RoundTrip struct {
 
 func (x *RoundTrip) Reset() {
 	*x = RoundTrip{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10706,7 +10937,7 @@ func (x *RoundTrip) String() string {
 func (*RoundTrip) ProtoMessage() {}
 
 func (x *RoundTrip) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10719,7 +10950,7 @@ func (x *RoundTrip) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoundTrip.ProtoReflect.Descriptor instead.
 func (*RoundTrip) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *RoundTrip) GetNode() uint32 {
@@ -10749,7 +10980,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10761,7 +10992,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10774,7 +11005,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -10838,7 +11069,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10850,7 +11081,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10863,7 +11094,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -11053,7 +11284,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11065,7 +11296,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11078,7 +11309,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -11114,7 +11345,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11126,7 +11357,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11139,7 +11370,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Check) GetId() uint64 {
@@ -11166,7 +11397,7 @@ type Restripe struct {
 
 func (x *Restripe) Reset() {
 	*x = Restripe{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11178,7 +11409,7 @@ func (x *Restripe) String() string {
 func (*Restripe) ProtoMessage() {}
 
 func (x *Restripe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11191,7 +11422,7 @@ func (x *Restripe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restripe.ProtoReflect.Descriptor instead.
 func (*Restripe) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Restripe) GetWindow() *Window {
@@ -11210,7 +11441,7 @@ type RestripeReply struct {
 
 func (x *RestripeReply) Reset() {
 	*x = RestripeReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11222,7 +11453,7 @@ func (x *RestripeReply) String() string {
 func (*RestripeReply) ProtoMessage() {}
 
 func (x *RestripeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11235,7 +11466,7 @@ func (x *RestripeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestripeReply.ProtoReflect.Descriptor instead.
 func (*RestripeReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *RestripeReply) GetRewritten() bool {
@@ -11261,7 +11492,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11273,7 +11504,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11286,7 +11517,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -11356,7 +11587,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11368,7 +11599,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11381,7 +11612,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -11451,7 +11682,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11463,7 +11694,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11476,7 +11707,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -11546,7 +11777,7 @@ type SnapshotReply struct {
 
 func (x *SnapshotReply) Reset() {
 	*x = SnapshotReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11558,7 +11789,7 @@ func (x *SnapshotReply) String() string {
 func (*SnapshotReply) ProtoMessage() {}
 
 func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11571,7 +11802,7 @@ func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReply.ProtoReflect.Descriptor instead.
 func (*SnapshotReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *SnapshotReply) GetWindow() uint32 {
@@ -11592,7 +11823,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11604,7 +11835,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11617,7 +11848,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -11655,7 +11886,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11667,7 +11898,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11680,7 +11911,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -11734,7 +11965,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11746,7 +11977,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11759,7 +11990,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -11820,7 +12051,7 @@ type ShardRange struct {
 
 func (x *ShardRange) Reset() {
 	*x = ShardRange{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11832,7 +12063,7 @@ func (x *ShardRange) String() string {
 func (*ShardRange) ProtoMessage() {}
 
 func (x *ShardRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11845,7 +12076,7 @@ func (x *ShardRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRange.ProtoReflect.Descriptor instead.
 func (*ShardRange) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *ShardRange) GetDevice() uint32 {
@@ -11909,7 +12140,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11921,7 +12152,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11934,7 +12165,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -11961,7 +12192,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11973,7 +12204,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11986,7 +12217,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -12014,7 +12245,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12026,7 +12257,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12039,7 +12270,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{131}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -12075,7 +12306,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12087,7 +12318,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12100,7 +12331,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{132}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -12141,7 +12372,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12153,7 +12384,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12166,7 +12397,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{133}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -12191,13 +12422,14 @@ type SessionFault struct {
 	Unreachable   []uint32               `protobuf:"varint,3,rep,packed,name=unreachable,proto3" json:"unreachable,omitempty"`             // as in Heartbeat
 	OverdueIno    uint64                 `protobuf:"fixed64,4,opt,name=overdue_ino,json=overdueIno,proto3" json:"overdue_ino,omitempty"`   // others are waiting for it to answer a recall of this inode
 	StoppedJobs   uint32                 `protobuf:"varint,5,opt,name=stopped_jobs,json=stoppedJobs,proto3" json:"stopped_jobs,omitempty"` // as in Heartbeat
+	FailedPaths   []*FailedPath          `protobuf:"bytes,19,rep,name=failed_paths,json=failedPaths,proto3" json:"failed_paths,omitempty"` // the first few of its Heartbeat
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SessionFault) Reset() {
 	*x = SessionFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12209,7 +12441,7 @@ func (x *SessionFault) String() string {
 func (*SessionFault) ProtoMessage() {}
 
 func (x *SessionFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12222,7 +12454,7 @@ func (x *SessionFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
 func (*SessionFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{134}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *SessionFault) GetSession() uint64 {
@@ -12260,6 +12492,13 @@ func (x *SessionFault) GetStoppedJobs() uint32 {
 	return 0
 }
 
+func (x *SessionFault) GetFailedPaths() []*FailedPath {
+	if x != nil {
+		return x.FailedPaths
+	}
+	return nil
+}
+
 // FetchState asks a replica for a piece of its state. The reply is a Snapshot with a payload.
 type FetchState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -12271,7 +12510,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12283,7 +12522,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12296,7 +12535,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{135}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *FetchState) GetPiece() uint64 {
@@ -12325,7 +12564,7 @@ type ScheduleFailure struct {
 
 func (x *ScheduleFailure) Reset() {
 	*x = ScheduleFailure{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[136]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12337,7 +12576,7 @@ func (x *ScheduleFailure) String() string {
 func (*ScheduleFailure) ProtoMessage() {}
 
 func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[136]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12350,7 +12589,7 @@ func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
 func (*ScheduleFailure) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{136}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *ScheduleFailure) GetPath() []byte {
@@ -12386,7 +12625,7 @@ type Mute struct {
 
 func (x *Mute) Reset() {
 	*x = Mute{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[137]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12398,7 +12637,7 @@ func (x *Mute) String() string {
 func (*Mute) ProtoMessage() {}
 
 func (x *Mute) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[137]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12411,7 +12650,7 @@ func (x *Mute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mute.ProtoReflect.Descriptor instead.
 func (*Mute) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{137}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *Mute) GetCode() string {
@@ -12439,7 +12678,7 @@ var File_wire_wirepb_wire_proto protoreflect.FileDescriptor
 
 const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
-	"\x16wire/wirepb/wire.proto\x12\rclaudefs.wire\x1a\x19wire/wirepb/monitor.proto\x1a\x15wire/wirepb/use.proto\"\x91\x04\n" +
+	"\x16wire/wirepb/wire.proto\x12\rclaudefs.wire\x1a\x19wire/wirepb/monitor.proto\x1a\x15wire/wirepb/use.proto\"\xb8\x05\n" +
 	"\x05Hello\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -12462,7 +12701,25 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x13required_master_key\x18\x0e \x01(\fR\x11requiredMasterKey\x12\x14\n" +
 	"\x05admin\x18\x0f \x01(\bR\x05admin\x12\x1a\n" +
 	"\boptional\x18\x10 \x01(\bR\boptional\x12\x14\n" +
-	"\x05relay\x18\x11 \x01(\tR\x05relay\"W\n" +
+	"\x05relay\x18\x11 \x01(\tR\x05relay\x12*\n" +
+	"\x05route\x18\x1e \x01(\v2\x14.claudefs.wire.RouteR\x05route\x12\x16\n" +
+	"\x06locate\x18\x1f \x01(\tR\x06locate\x12.\n" +
+	"\alocated\x18  \x01(\v2\x14.claudefs.wire.RouteR\alocated\x12\"\n" +
+	"\n" +
+	"has_routes\x18! \x01(\bH\x00R\thasRoutes\x88\x01\x01B\r\n" +
+	"\v_has_routes\"u\n" +
+	"\x05Route\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12\x12\n" +
+	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x120\n" +
+	"\x05paths\x18\x04 \x03(\v2\x1a.claudefs.wire.NetworkPathR\x05paths\";\n" +
+	"\vNetworkPath\x12\x12\n" +
+	"\x04addr\x18\x01 \x01(\tR\x04addr\x12\x18\n" +
+	"\anetwork\x18\x02 \x01(\tR\anetwork\"4\n" +
+	"\n" +
+	"FailedPath\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12\x12\n" +
+	"\x04addr\x18\x02 \x01(\tR\x04addr\"W\n" +
 	"\x05Error\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x12\n" +
@@ -13111,7 +13368,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"changed_ns\x18\b \x01(\x10R\tchangedNs\x12,\n" +
 	"\x12reserve_free_bytes\x18\t \x01(\x04R\x10reserveFreeBytes\x124\n" +
 	"\x16reserve_capacity_bytes\x18\n" +
-	" \x01(\x04R\x14reserveCapacityBytes\"\xf3\b\n" +
+	" \x01(\x04R\x14reserveCapacityBytes\"\xb1\t\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12'\n" +
 	"\x04node\x18\x02 \x01(\v2\x13.claudefs.wire.NodeR\x04node\x12/\n" +
@@ -13144,7 +13401,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x0emount_recovery\x18( \x01(\v2\x1c.claudefs.wire.MountRecoveryR\rmountRecovery\x12(\n" +
 	"\x10backups_give_way\x18* \x01(\bR\x0ebackupsGiveWay\x12*\n" +
 	"\x03use\x18+ \x01(\v2\x18.claudefs.wire.UseReportR\x03use\x12!\n" +
-	"\fstopped_jobs\x18, \x01(\rR\vstoppedJobs\"O\n" +
+	"\fstopped_jobs\x18, \x01(\rR\vstoppedJobs\x12<\n" +
+	"\ffailed_paths\x18Z \x03(\v2\x19.claudefs.wire.FailedPathR\vfailedPaths\"O\n" +
 	"\rMountRecovery\x12\x1f\n" +
 	"\vlost_inodes\x18\x01 \x01(\rR\n" +
 	"lostInodes\x12\x1d\n" +
@@ -13452,7 +13710,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\x06R\x02id\x12\x17\n" +
 	"\afrom_ns\x18\x04 \x01(\x12R\x06fromNs\x12\x13\n" +
-	"\x05to_ns\x18\x05 \x01(\x12R\x04toNs\"\xbc\x05\n" +
+	"\x05to_ns\x18\x05 \x01(\x12R\x04toNs\"\xa5\x06\n" +
 	"\fInspectReply\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\rR\x06nodeId\x123\n" +
 	"\adevices\x18\x02 \x03(\v2\x19.claudefs.wire.DeviceInfoR\adevices\x12)\n" +
@@ -13471,7 +13729,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\bvanished\x18\x0e \x03(\v2\x13.claudefs.wire.PartR\bvanished\x12\x1b\n" +
 	"\thost_name\x18\x0f \x01(\fR\bhostName\x12\x19\n" +
 	"\bclock_ns\x18\x10 \x01(\x10R\aclockNs\x12-\n" +
-	"\x04host\x18\x1e \x01(\v2\x19.claudefs.wire.HostReportR\x04host\"\xd6\x01\n" +
+	"\x04host\x18\x1e \x01(\v2\x19.claudefs.wire.HostReportR\x04host\x12<\n" +
+	"\ffailed_paths\x18- \x03(\v2\x19.claudefs.wire.FailedPathR\vfailedPaths\x12)\n" +
+	"\x10missing_networks\x18. \x03(\tR\x0fmissingNetworks\"\xd6\x01\n" +
 	"\n" +
 	"HostReport\x12)\n" +
 	"\x10volatile_storage\x18\x01 \x01(\fR\x0fvolatileStorage\x12\x17\n" +
@@ -13615,14 +13875,15 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x03len\x18\x04 \x01(\rR\x03len\"W\n" +
 	"\x0fListShardsReply\x120\n" +
 	"\x06shards\x18\x01 \x03(\v2\x18.claudefs.wire.ShardInfoR\x06shards\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\xa2\x01\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\xe0\x01\n" +
 	"\fSessionFault\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12 \n" +
 	"\vunreachable\x18\x03 \x03(\rR\vunreachable\x12\x1f\n" +
 	"\voverdue_ino\x18\x04 \x01(\x06R\n" +
 	"overdueIno\x12!\n" +
-	"\fstopped_jobs\x18\x05 \x01(\rR\vstoppedJobs\"T\n" +
+	"\fstopped_jobs\x18\x05 \x01(\rR\vstoppedJobs\x12<\n" +
+	"\ffailed_paths\x18\x13 \x03(\v2\x19.claudefs.wire.FailedPathR\vfailedPaths\"T\n" +
 	"\n" +
 	"FetchState\x12\x14\n" +
 	"\x05piece\x18\x01 \x01(\x04R\x05piece\x120\n" +
@@ -13649,329 +13910,338 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 138)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 141)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),      // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),          // 1: claudefs.wire.Backup.Action
 	(Keys_Action)(0),            // 2: claudefs.wire.Keys.Action
 	(*Hello)(nil),               // 3: claudefs.wire.Hello
-	(*Error)(nil),               // 4: claudefs.wire.Error
-	(*Empty)(nil),               // 5: claudefs.wire.Empty
-	(*Attr)(nil),                // 6: claudefs.wire.Attr
-	(*Extent)(nil),              // 7: claudefs.wire.Extent
-	(*PGEpoch)(nil),             // 8: claudefs.wire.PGEpoch
-	(*Op)(nil),                  // 9: claudefs.wire.Op
-	(*Command)(nil),             // 10: claudefs.wire.Command
-	(*LeaderTime)(nil),          // 11: claudefs.wire.LeaderTime
-	(*Result)(nil),              // 12: claudefs.wire.Result
-	(*Reply)(nil),               // 13: claudefs.wire.Reply
-	(*Query)(nil),               // 14: claudefs.wire.Query
-	(*Scan)(nil),                // 15: claudefs.wire.Scan
-	(*Subscription)(nil),        // 16: claudefs.wire.Subscription
-	(*StripeRef)(nil),           // 17: claudefs.wire.StripeRef
-	(*StripeInfo)(nil),          // 18: claudefs.wire.StripeInfo
-	(*Window)(nil),              // 19: claudefs.wire.Window
-	(*GroupUsage)(nil),          // 20: claudefs.wire.GroupUsage
-	(*Dirent)(nil),              // 21: claudefs.wire.Dirent
-	(*ACLs)(nil),                // 22: claudefs.wire.ACLs
-	(*Statfs)(nil),              // 23: claudefs.wire.Statfs
-	(*Freed)(nil),               // 24: claudefs.wire.Freed
-	(*Answer)(nil),              // 25: claudefs.wire.Answer
-	(*Quota)(nil),               // 26: claudefs.wire.Quota
-	(*Volume)(nil),              // 27: claudefs.wire.Volume
-	(*DirSnapshot)(nil),         // 28: claudefs.wire.DirSnapshot
-	(*Schedule)(nil),            // 29: claudefs.wire.Schedule
-	(*BackupRecord)(nil),        // 30: claudefs.wire.BackupRecord
-	(*Version)(nil),             // 31: claudefs.wire.Version
-	(*Link)(nil),                // 32: claudefs.wire.Link
-	(*Xattr)(nil),               // 33: claudefs.wire.Xattr
-	(*ScannedInode)(nil),        // 34: claudefs.wire.ScannedInode
-	(*ExtentRow)(nil),           // 35: claudefs.wire.ExtentRow
-	(*MixedRow)(nil),            // 36: claudefs.wire.MixedRow
-	(*Opened)(nil),              // 37: claudefs.wire.Opened
-	(*Lock)(nil),                // 38: claudefs.wire.Lock
-	(*Change)(nil),              // 39: claudefs.wire.Change
-	(*Consumer)(nil),            // 40: claudefs.wire.Consumer
-	(*SessionInfo)(nil),         // 41: claudefs.wire.SessionInfo
-	(*Watch)(nil),               // 42: claudefs.wire.Watch
-	(*Ack)(nil),                 // 43: claudefs.wire.Ack
-	(*WatchReply)(nil),          // 44: claudefs.wire.WatchReply
-	(*Recall)(nil),              // 45: claudefs.wire.Recall
-	(*WaitLock)(nil),            // 46: claudefs.wire.WaitLock
-	(*CA)(nil),                  // 47: claudefs.wire.CA
-	(*Token)(nil),               // 48: claudefs.wire.Token
-	(*Enrolled)(nil),            // 49: claudefs.wire.Enrolled
-	(*Enrol)(nil),               // 50: claudefs.wire.Enrol
-	(*EnrolReply)(nil),          // 51: claudefs.wire.EnrolReply
-	(*JoinQuery)(nil),           // 52: claudefs.wire.JoinQuery
-	(*JoinOffer)(nil),           // 53: claudefs.wire.JoinOffer
-	(*RateLimit)(nil),           // 54: claudefs.wire.RateLimit
-	(*GrantVolume)(nil),         // 55: claudefs.wire.GrantVolume
-	(*Grant)(nil),               // 56: claudefs.wire.Grant
-	(*GrantAncestor)(nil),       // 57: claudefs.wire.GrantAncestor
-	(*Confinement)(nil),         // 58: claudefs.wire.Confinement
-	(*AncestorPermissions)(nil), // 59: claudefs.wire.AncestorPermissions
-	(*EndingToken)(nil),         // 60: claudefs.wire.EndingToken
-	(*GrantFault)(nil),          // 61: claudefs.wire.GrantFault
-	(*ClientLimit)(nil),         // 62: claudefs.wire.ClientLimit
-	(*AccessRules)(nil),         // 63: claudefs.wire.AccessRules
-	(*GrantRule)(nil),           // 64: claudefs.wire.GrantRule
-	(*OwnerQuota)(nil),          // 65: claudefs.wire.OwnerQuota
-	(*Node)(nil),                // 66: claudefs.wire.Node
-	(*Device)(nil),              // 67: claudefs.wire.Device
-	(*Slot)(nil),                // 68: claudefs.wire.Slot
-	(*PG)(nil),                  // 69: claudefs.wire.PG
-	(*Map)(nil),                 // 70: claudefs.wire.Map
-	(*SparseMap)(nil),           // 71: claudefs.wire.SparseMap
-	(*Settings)(nil),            // 72: claudefs.wire.Settings
-	(*Job)(nil),                 // 73: claudefs.wire.Job
-	(*Heartbeat)(nil),           // 74: claudefs.wire.Heartbeat
-	(*MountRecovery)(nil),       // 75: claudefs.wire.MountRecovery
-	(*Gateway)(nil),             // 76: claudefs.wire.Gateway
-	(*Gateways)(nil),            // 77: claudefs.wire.Gateways
-	(*GatewaysReply)(nil),       // 78: claudefs.wire.GatewaysReply
-	(*AccessKey)(nil),           // 79: claudefs.wire.AccessKey
-	(*AccessKeys)(nil),          // 80: claudefs.wire.AccessKeys
-	(*AccessKeysReply)(nil),     // 81: claudefs.wire.AccessKeysReply
-	(*Backup)(nil),              // 82: claudefs.wire.Backup
-	(*BackupReply)(nil),         // 83: claudefs.wire.BackupReply
-	(*Keys)(nil),                // 84: claudefs.wire.Keys
-	(*KeysReply)(nil),           // 85: claudefs.wire.KeysReply
-	(*GroupKey)(nil),            // 86: claudefs.wire.GroupKey
-	(*DataKey)(nil),             // 87: claudefs.wire.DataKey
-	(*ServerKeys)(nil),          // 88: claudefs.wire.ServerKeys
-	(*KeyReport)(nil),           // 89: claudefs.wire.KeyReport
-	(*SpaceRequest)(nil),        // 90: claudefs.wire.SpaceRequest
-	(*SpaceGrant)(nil),          // 91: claudefs.wire.SpaceGrant
-	(*Replica)(nil),             // 92: claudefs.wire.Replica
-	(*Fill)(nil),                // 93: claudefs.wire.Fill
-	(*HeartbeatReply)(nil),      // 94: claudefs.wire.HeartbeatReply
-	(*Loss)(nil),                // 95: claudefs.wire.Loss
-	(*Replay)(nil),              // 96: claudefs.wire.Replay
-	(*MappedFile)(nil),          // 97: claudefs.wire.MappedFile
-	(*Breaks)(nil),              // 98: claudefs.wire.Breaks
-	(*StatusRequest)(nil),       // 99: claudefs.wire.StatusRequest
-	(*StatusReply)(nil),         // 100: claudefs.wire.StatusReply
-	(*OverdueSnapshot)(nil),     // 101: claudefs.wire.OverdueSnapshot
-	(*WriteSpace)(nil),          // 102: claudefs.wire.WriteSpace
-	(*SpaceRefusal)(nil),        // 103: claudefs.wire.SpaceRefusal
-	(*FileBackup)(nil),          // 104: claudefs.wire.FileBackup
-	(*Admin)(nil),               // 105: claudefs.wire.Admin
-	(*AdminReply)(nil),          // 106: claudefs.wire.AdminReply
-	(*TopReply)(nil),            // 107: claudefs.wire.TopReply
-	(*OpStats)(nil),             // 108: claudefs.wire.OpStats
-	(*HotDir)(nil),              // 109: claudefs.wire.HotDir
-	(*Trace)(nil),               // 110: claudefs.wire.Trace
-	(*Slow)(nil),                // 111: claudefs.wire.Slow
-	(*SlowOp)(nil),              // 112: claudefs.wire.SlowOp
-	(*OpRecord)(nil),            // 113: claudefs.wire.OpRecord
-	(*OpStage)(nil),             // 114: claudefs.wire.OpStage
-	(*InspectReply)(nil),        // 115: claudefs.wire.InspectReply
-	(*HostReport)(nil),          // 116: claudefs.wire.HostReport
-	(*RoundTrip)(nil),           // 117: claudefs.wire.RoundTrip
-	(*FailedDevice)(nil),        // 118: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),          // 119: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),         // 120: claudefs.wire.ReportShard
-	(*Check)(nil),               // 121: claudefs.wire.Check
-	(*Restripe)(nil),            // 122: claudefs.wire.Restripe
-	(*RestripeReply)(nil),       // 123: claudefs.wire.RestripeReply
-	(*CheckReply)(nil),          // 124: claudefs.wire.CheckReply
-	(*Raft)(nil),                // 125: claudefs.wire.Raft
-	(*Snapshot)(nil),            // 126: claudefs.wire.Snapshot
-	(*SnapshotReply)(nil),       // 127: claudefs.wire.SnapshotReply
-	(*ShardKey)(nil),            // 128: claudefs.wire.ShardKey
-	(*PutShard)(nil),            // 129: claudefs.wire.PutShard
-	(*GetShard)(nil),            // 130: claudefs.wire.GetShard
-	(*ShardRange)(nil),          // 131: claudefs.wire.ShardRange
-	(*GetShardReply)(nil),       // 132: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),        // 133: claudefs.wire.DeleteShards
-	(*ListShards)(nil),          // 134: claudefs.wire.ListShards
-	(*ShardInfo)(nil),           // 135: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil),     // 136: claudefs.wire.ListShardsReply
-	(*SessionFault)(nil),        // 137: claudefs.wire.SessionFault
-	(*FetchState)(nil),          // 138: claudefs.wire.FetchState
-	(*ScheduleFailure)(nil),     // 139: claudefs.wire.ScheduleFailure
-	(*Mute)(nil),                // 140: claudefs.wire.Mute
-	(*Activity)(nil),            // 141: claudefs.wire.Activity
-	(*UseReport)(nil),           // 142: claudefs.wire.UseReport
-	(*Outage)(nil),              // 143: claudefs.wire.Outage
-	(*PurgeRefusal)(nil),        // 144: claudefs.wire.PurgeRefusal
-	(*Part)(nil),                // 145: claudefs.wire.Part
+	(*Route)(nil),               // 4: claudefs.wire.Route
+	(*NetworkPath)(nil),         // 5: claudefs.wire.NetworkPath
+	(*FailedPath)(nil),          // 6: claudefs.wire.FailedPath
+	(*Error)(nil),               // 7: claudefs.wire.Error
+	(*Empty)(nil),               // 8: claudefs.wire.Empty
+	(*Attr)(nil),                // 9: claudefs.wire.Attr
+	(*Extent)(nil),              // 10: claudefs.wire.Extent
+	(*PGEpoch)(nil),             // 11: claudefs.wire.PGEpoch
+	(*Op)(nil),                  // 12: claudefs.wire.Op
+	(*Command)(nil),             // 13: claudefs.wire.Command
+	(*LeaderTime)(nil),          // 14: claudefs.wire.LeaderTime
+	(*Result)(nil),              // 15: claudefs.wire.Result
+	(*Reply)(nil),               // 16: claudefs.wire.Reply
+	(*Query)(nil),               // 17: claudefs.wire.Query
+	(*Scan)(nil),                // 18: claudefs.wire.Scan
+	(*Subscription)(nil),        // 19: claudefs.wire.Subscription
+	(*StripeRef)(nil),           // 20: claudefs.wire.StripeRef
+	(*StripeInfo)(nil),          // 21: claudefs.wire.StripeInfo
+	(*Window)(nil),              // 22: claudefs.wire.Window
+	(*GroupUsage)(nil),          // 23: claudefs.wire.GroupUsage
+	(*Dirent)(nil),              // 24: claudefs.wire.Dirent
+	(*ACLs)(nil),                // 25: claudefs.wire.ACLs
+	(*Statfs)(nil),              // 26: claudefs.wire.Statfs
+	(*Freed)(nil),               // 27: claudefs.wire.Freed
+	(*Answer)(nil),              // 28: claudefs.wire.Answer
+	(*Quota)(nil),               // 29: claudefs.wire.Quota
+	(*Volume)(nil),              // 30: claudefs.wire.Volume
+	(*DirSnapshot)(nil),         // 31: claudefs.wire.DirSnapshot
+	(*Schedule)(nil),            // 32: claudefs.wire.Schedule
+	(*BackupRecord)(nil),        // 33: claudefs.wire.BackupRecord
+	(*Version)(nil),             // 34: claudefs.wire.Version
+	(*Link)(nil),                // 35: claudefs.wire.Link
+	(*Xattr)(nil),               // 36: claudefs.wire.Xattr
+	(*ScannedInode)(nil),        // 37: claudefs.wire.ScannedInode
+	(*ExtentRow)(nil),           // 38: claudefs.wire.ExtentRow
+	(*MixedRow)(nil),            // 39: claudefs.wire.MixedRow
+	(*Opened)(nil),              // 40: claudefs.wire.Opened
+	(*Lock)(nil),                // 41: claudefs.wire.Lock
+	(*Change)(nil),              // 42: claudefs.wire.Change
+	(*Consumer)(nil),            // 43: claudefs.wire.Consumer
+	(*SessionInfo)(nil),         // 44: claudefs.wire.SessionInfo
+	(*Watch)(nil),               // 45: claudefs.wire.Watch
+	(*Ack)(nil),                 // 46: claudefs.wire.Ack
+	(*WatchReply)(nil),          // 47: claudefs.wire.WatchReply
+	(*Recall)(nil),              // 48: claudefs.wire.Recall
+	(*WaitLock)(nil),            // 49: claudefs.wire.WaitLock
+	(*CA)(nil),                  // 50: claudefs.wire.CA
+	(*Token)(nil),               // 51: claudefs.wire.Token
+	(*Enrolled)(nil),            // 52: claudefs.wire.Enrolled
+	(*Enrol)(nil),               // 53: claudefs.wire.Enrol
+	(*EnrolReply)(nil),          // 54: claudefs.wire.EnrolReply
+	(*JoinQuery)(nil),           // 55: claudefs.wire.JoinQuery
+	(*JoinOffer)(nil),           // 56: claudefs.wire.JoinOffer
+	(*RateLimit)(nil),           // 57: claudefs.wire.RateLimit
+	(*GrantVolume)(nil),         // 58: claudefs.wire.GrantVolume
+	(*Grant)(nil),               // 59: claudefs.wire.Grant
+	(*GrantAncestor)(nil),       // 60: claudefs.wire.GrantAncestor
+	(*Confinement)(nil),         // 61: claudefs.wire.Confinement
+	(*AncestorPermissions)(nil), // 62: claudefs.wire.AncestorPermissions
+	(*EndingToken)(nil),         // 63: claudefs.wire.EndingToken
+	(*GrantFault)(nil),          // 64: claudefs.wire.GrantFault
+	(*ClientLimit)(nil),         // 65: claudefs.wire.ClientLimit
+	(*AccessRules)(nil),         // 66: claudefs.wire.AccessRules
+	(*GrantRule)(nil),           // 67: claudefs.wire.GrantRule
+	(*OwnerQuota)(nil),          // 68: claudefs.wire.OwnerQuota
+	(*Node)(nil),                // 69: claudefs.wire.Node
+	(*Device)(nil),              // 70: claudefs.wire.Device
+	(*Slot)(nil),                // 71: claudefs.wire.Slot
+	(*PG)(nil),                  // 72: claudefs.wire.PG
+	(*Map)(nil),                 // 73: claudefs.wire.Map
+	(*SparseMap)(nil),           // 74: claudefs.wire.SparseMap
+	(*Settings)(nil),            // 75: claudefs.wire.Settings
+	(*Job)(nil),                 // 76: claudefs.wire.Job
+	(*Heartbeat)(nil),           // 77: claudefs.wire.Heartbeat
+	(*MountRecovery)(nil),       // 78: claudefs.wire.MountRecovery
+	(*Gateway)(nil),             // 79: claudefs.wire.Gateway
+	(*Gateways)(nil),            // 80: claudefs.wire.Gateways
+	(*GatewaysReply)(nil),       // 81: claudefs.wire.GatewaysReply
+	(*AccessKey)(nil),           // 82: claudefs.wire.AccessKey
+	(*AccessKeys)(nil),          // 83: claudefs.wire.AccessKeys
+	(*AccessKeysReply)(nil),     // 84: claudefs.wire.AccessKeysReply
+	(*Backup)(nil),              // 85: claudefs.wire.Backup
+	(*BackupReply)(nil),         // 86: claudefs.wire.BackupReply
+	(*Keys)(nil),                // 87: claudefs.wire.Keys
+	(*KeysReply)(nil),           // 88: claudefs.wire.KeysReply
+	(*GroupKey)(nil),            // 89: claudefs.wire.GroupKey
+	(*DataKey)(nil),             // 90: claudefs.wire.DataKey
+	(*ServerKeys)(nil),          // 91: claudefs.wire.ServerKeys
+	(*KeyReport)(nil),           // 92: claudefs.wire.KeyReport
+	(*SpaceRequest)(nil),        // 93: claudefs.wire.SpaceRequest
+	(*SpaceGrant)(nil),          // 94: claudefs.wire.SpaceGrant
+	(*Replica)(nil),             // 95: claudefs.wire.Replica
+	(*Fill)(nil),                // 96: claudefs.wire.Fill
+	(*HeartbeatReply)(nil),      // 97: claudefs.wire.HeartbeatReply
+	(*Loss)(nil),                // 98: claudefs.wire.Loss
+	(*Replay)(nil),              // 99: claudefs.wire.Replay
+	(*MappedFile)(nil),          // 100: claudefs.wire.MappedFile
+	(*Breaks)(nil),              // 101: claudefs.wire.Breaks
+	(*StatusRequest)(nil),       // 102: claudefs.wire.StatusRequest
+	(*StatusReply)(nil),         // 103: claudefs.wire.StatusReply
+	(*OverdueSnapshot)(nil),     // 104: claudefs.wire.OverdueSnapshot
+	(*WriteSpace)(nil),          // 105: claudefs.wire.WriteSpace
+	(*SpaceRefusal)(nil),        // 106: claudefs.wire.SpaceRefusal
+	(*FileBackup)(nil),          // 107: claudefs.wire.FileBackup
+	(*Admin)(nil),               // 108: claudefs.wire.Admin
+	(*AdminReply)(nil),          // 109: claudefs.wire.AdminReply
+	(*TopReply)(nil),            // 110: claudefs.wire.TopReply
+	(*OpStats)(nil),             // 111: claudefs.wire.OpStats
+	(*HotDir)(nil),              // 112: claudefs.wire.HotDir
+	(*Trace)(nil),               // 113: claudefs.wire.Trace
+	(*Slow)(nil),                // 114: claudefs.wire.Slow
+	(*SlowOp)(nil),              // 115: claudefs.wire.SlowOp
+	(*OpRecord)(nil),            // 116: claudefs.wire.OpRecord
+	(*OpStage)(nil),             // 117: claudefs.wire.OpStage
+	(*InspectReply)(nil),        // 118: claudefs.wire.InspectReply
+	(*HostReport)(nil),          // 119: claudefs.wire.HostReport
+	(*RoundTrip)(nil),           // 120: claudefs.wire.RoundTrip
+	(*FailedDevice)(nil),        // 121: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),          // 122: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),         // 123: claudefs.wire.ReportShard
+	(*Check)(nil),               // 124: claudefs.wire.Check
+	(*Restripe)(nil),            // 125: claudefs.wire.Restripe
+	(*RestripeReply)(nil),       // 126: claudefs.wire.RestripeReply
+	(*CheckReply)(nil),          // 127: claudefs.wire.CheckReply
+	(*Raft)(nil),                // 128: claudefs.wire.Raft
+	(*Snapshot)(nil),            // 129: claudefs.wire.Snapshot
+	(*SnapshotReply)(nil),       // 130: claudefs.wire.SnapshotReply
+	(*ShardKey)(nil),            // 131: claudefs.wire.ShardKey
+	(*PutShard)(nil),            // 132: claudefs.wire.PutShard
+	(*GetShard)(nil),            // 133: claudefs.wire.GetShard
+	(*ShardRange)(nil),          // 134: claudefs.wire.ShardRange
+	(*GetShardReply)(nil),       // 135: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),        // 136: claudefs.wire.DeleteShards
+	(*ListShards)(nil),          // 137: claudefs.wire.ListShards
+	(*ShardInfo)(nil),           // 138: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil),     // 139: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),        // 140: claudefs.wire.SessionFault
+	(*FetchState)(nil),          // 141: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil),     // 142: claudefs.wire.ScheduleFailure
+	(*Mute)(nil),                // 143: claudefs.wire.Mute
+	(*Activity)(nil),            // 144: claudefs.wire.Activity
+	(*UseReport)(nil),           // 145: claudefs.wire.UseReport
+	(*Outage)(nil),              // 146: claudefs.wire.Outage
+	(*PurgeRefusal)(nil),        // 147: claudefs.wire.PurgeRefusal
+	(*Part)(nil),                // 148: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
-	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
-	7,   // 1: claudefs.wire.Op.extents:type_name -> claudefs.wire.Extent
-	7,   // 2: claudefs.wire.Op.expect:type_name -> claudefs.wire.Extent
-	8,   // 3: claudefs.wire.Op.epochs:type_name -> claudefs.wire.PGEpoch
-	66,  // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
-	67,  // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
-	69,  // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
-	73,  // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
-	38,  // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
-	47,  // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
-	48,  // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
-	49,  // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
-	72,  // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
-	26,  // 13: claudefs.wire.Op.quota:type_name -> claudefs.wire.Quota
-	9,   // 14: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
-	11,  // 15: claudefs.wire.Command.deadline:type_name -> claudefs.wire.LeaderTime
-	6,   // 16: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
-	6,   // 17: claudefs.wire.Result.dir:type_name -> claudefs.wire.Attr
-	6,   // 18: claudefs.wire.Result.new_dir:type_name -> claudefs.wire.Attr
-	12,  // 19: claudefs.wire.Reply.results:type_name -> claudefs.wire.Result
-	17,  // 20: claudefs.wire.Query.stripes:type_name -> claudefs.wire.StripeRef
-	38,  // 21: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
-	15,  // 22: claudefs.wire.Query.scan:type_name -> claudefs.wire.Scan
-	16,  // 23: claudefs.wire.Query.subscription:type_name -> claudefs.wire.Subscription
-	17,  // 24: claudefs.wire.StripeInfo.ref:type_name -> claudefs.wire.StripeRef
-	6,   // 25: claudefs.wire.Dirent.attr:type_name -> claudefs.wire.Attr
-	22,  // 26: claudefs.wire.Dirent.acls:type_name -> claudefs.wire.ACLs
-	6,   // 27: claudefs.wire.Answer.attr:type_name -> claudefs.wire.Attr
-	6,   // 28: claudefs.wire.Answer.dir:type_name -> claudefs.wire.Attr
-	21,  // 29: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
-	7,   // 30: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
-	23,  // 31: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
-	70,  // 32: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
-	24,  // 33: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
-	18,  // 34: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
-	19,  // 35: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
-	19,  // 36: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
-	20,  // 37: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
-	38,  // 38: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
-	39,  // 39: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
-	40,  // 40: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
-	41,  // 41: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
-	48,  // 42: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
-	49,  // 43: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
-	37,  // 44: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
-	26,  // 45: claudefs.wire.Answer.room:type_name -> claudefs.wire.Quota
-	27,  // 46: claudefs.wire.Answer.volumes:type_name -> claudefs.wire.Volume
-	28,  // 47: claudefs.wire.Answer.snapshots:type_name -> claudefs.wire.DirSnapshot
-	29,  // 48: claudefs.wire.Answer.schedules:type_name -> claudefs.wire.Schedule
-	30,  // 49: claudefs.wire.Answer.backups:type_name -> claudefs.wire.BackupRecord
-	34,  // 50: claudefs.wire.Answer.inodes:type_name -> claudefs.wire.ScannedInode
-	35,  // 51: claudefs.wire.Answer.rows:type_name -> claudefs.wire.ExtentRow
-	56,  // 52: claudefs.wire.Answer.grants:type_name -> claudefs.wire.Grant
-	62,  // 53: claudefs.wire.Answer.client_limits:type_name -> claudefs.wire.ClientLimit
-	65,  // 54: claudefs.wire.Answer.owner_quotas:type_name -> claudefs.wire.OwnerQuota
-	36,  // 55: claudefs.wire.Answer.sparse_rows:type_name -> claudefs.wire.MixedRow
-	22,  // 56: claudefs.wire.Answer.acls:type_name -> claudefs.wire.ACLs
-	26,  // 57: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
-	31,  // 58: claudefs.wire.Link.version:type_name -> claudefs.wire.Version
-	6,   // 59: claudefs.wire.ScannedInode.attr:type_name -> claudefs.wire.Attr
-	31,  // 60: claudefs.wire.ScannedInode.content:type_name -> claudefs.wire.Version
-	31,  // 61: claudefs.wire.ScannedInode.permissions:type_name -> claudefs.wire.Version
-	31,  // 62: claudefs.wire.ScannedInode.times:type_name -> claudefs.wire.Version
-	32,  // 63: claudefs.wire.ScannedInode.links:type_name -> claudefs.wire.Link
-	33,  // 64: claudefs.wire.ScannedInode.xattrs:type_name -> claudefs.wire.Xattr
-	7,   // 65: claudefs.wire.ExtentRow.extent:type_name -> claudefs.wire.Extent
-	35,  // 66: claudefs.wire.MixedRow.row:type_name -> claudefs.wire.ExtentRow
-	6,   // 67: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
-	7,   // 68: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
-	6,   // 69: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
-	7,   // 70: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
-	43,  // 71: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
-	6,   // 72: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
-	45,  // 73: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
-	38,  // 74: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
-	52,  // 75: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
-	53,  // 76: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
-	55,  // 77: claudefs.wire.Grant.volumes:type_name -> claudefs.wire.GrantVolume
-	54,  // 78: claudefs.wire.Grant.limit:type_name -> claudefs.wire.RateLimit
-	57,  // 79: claudefs.wire.Grant.ancestors:type_name -> claudefs.wire.GrantAncestor
-	56,  // 80: claudefs.wire.Confinement.grant:type_name -> claudefs.wire.Grant
-	59,  // 81: claudefs.wire.Confinement.ancestors:type_name -> claudefs.wire.AncestorPermissions
-	54,  // 82: claudefs.wire.ClientLimit.limit:type_name -> claudefs.wire.RateLimit
-	64,  // 83: claudefs.wire.AccessRules.grants:type_name -> claudefs.wire.GrantRule
-	62,  // 84: claudefs.wire.AccessRules.clients:type_name -> claudefs.wire.ClientLimit
-	54,  // 85: claudefs.wire.GrantRule.limit:type_name -> claudefs.wire.RateLimit
-	26,  // 86: claudefs.wire.OwnerQuota.quota:type_name -> claudefs.wire.Quota
-	68,  // 87: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
-	66,  // 88: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
-	67,  // 89: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
-	69,  // 90: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
-	73,  // 91: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
-	72,  // 92: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
-	58,  // 93: claudefs.wire.Map.confinement:type_name -> claudefs.wire.Confinement
-	71,  // 94: claudefs.wire.Map.sparse:type_name -> claudefs.wire.SparseMap
-	66,  // 95: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
-	67,  // 96: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
-	93,  // 97: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
-	92,  // 98: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
-	90,  // 99: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
-	76,  // 100: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
-	89,  // 101: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
-	54,  // 102: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	141, // 103: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
-	96,  // 104: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
-	95,  // 105: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
-	97,  // 106: claudefs.wire.Heartbeat.mapped_files:type_name -> claudefs.wire.MappedFile
-	75,  // 107: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
-	142, // 108: claudefs.wire.Heartbeat.use:type_name -> claudefs.wire.UseReport
-	76,  // 109: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
-	0,   // 110: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
-	79,  // 111: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
-	79,  // 112: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
-	1,   // 113: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
-	2,   // 114: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
-	86,  // 115: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
-	87,  // 116: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
-	88,  // 117: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
-	63,  // 118: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
-	89,  // 119: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
-	91,  // 120: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
-	54,  // 121: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
-	98,  // 122: claudefs.wire.HeartbeatReply.breaks:type_name -> claudefs.wire.Breaks
-	11,  // 123: claudefs.wire.HeartbeatReply.now:type_name -> claudefs.wire.LeaderTime
-	70,  // 124: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	23,  // 125: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	20,  // 126: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	76,  // 127: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	104, // 128: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	140, // 129: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
-	66,  // 130: claudefs.wire.StatusReply.awaited_seeds:type_name -> claudefs.wire.Node
-	137, // 131: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
-	95,  // 132: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
-	97,  // 133: claudefs.wire.StatusReply.mapped_files:type_name -> claudefs.wire.MappedFile
-	143, // 134: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
-	15,  // 135: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
-	139, // 136: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
-	61,  // 137: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
-	60,  // 138: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
-	102, // 139: claudefs.wire.StatusReply.write_space:type_name -> claudefs.wire.WriteSpace
-	101, // 140: claudefs.wire.StatusReply.overdue_snapshots:type_name -> claudefs.wire.OverdueSnapshot
-	144, // 141: claudefs.wire.StatusReply.refused_purges:type_name -> claudefs.wire.PurgeRefusal
-	103, // 142: claudefs.wire.WriteSpace.refusal:type_name -> claudefs.wire.SpaceRefusal
-	56,  // 143: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
-	54,  // 144: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
-	108, // 145: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	109, // 146: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	108, // 147: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	112, // 148: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	113, // 149: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	114, // 150: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	119, // 151: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	93,  // 152: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	118, // 153: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	145, // 154: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	116, // 155: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
-	117, // 156: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
-	135, // 157: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
-	128, // 158: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	19,  // 159: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	128, // 160: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	128, // 161: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	131, // 162: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
-	128, // 163: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	128, // 164: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	128, // 165: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	135, // 166: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	92,  // 167: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	168, // [168:168] is the sub-list for method output_type
-	168, // [168:168] is the sub-list for method input_type
-	168, // [168:168] is the sub-list for extension type_name
-	168, // [168:168] is the sub-list for extension extendee
-	0,   // [0:168] is the sub-list for field type_name
+	4,   // 0: claudefs.wire.Hello.route:type_name -> claudefs.wire.Route
+	4,   // 1: claudefs.wire.Hello.located:type_name -> claudefs.wire.Route
+	5,   // 2: claudefs.wire.Route.paths:type_name -> claudefs.wire.NetworkPath
+	9,   // 3: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
+	10,  // 4: claudefs.wire.Op.extents:type_name -> claudefs.wire.Extent
+	10,  // 5: claudefs.wire.Op.expect:type_name -> claudefs.wire.Extent
+	11,  // 6: claudefs.wire.Op.epochs:type_name -> claudefs.wire.PGEpoch
+	69,  // 7: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
+	70,  // 8: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
+	72,  // 9: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
+	76,  // 10: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
+	41,  // 11: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
+	50,  // 12: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
+	51,  // 13: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
+	52,  // 14: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
+	75,  // 15: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
+	29,  // 16: claudefs.wire.Op.quota:type_name -> claudefs.wire.Quota
+	12,  // 17: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
+	14,  // 18: claudefs.wire.Command.deadline:type_name -> claudefs.wire.LeaderTime
+	9,   // 19: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
+	9,   // 20: claudefs.wire.Result.dir:type_name -> claudefs.wire.Attr
+	9,   // 21: claudefs.wire.Result.new_dir:type_name -> claudefs.wire.Attr
+	15,  // 22: claudefs.wire.Reply.results:type_name -> claudefs.wire.Result
+	20,  // 23: claudefs.wire.Query.stripes:type_name -> claudefs.wire.StripeRef
+	41,  // 24: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
+	18,  // 25: claudefs.wire.Query.scan:type_name -> claudefs.wire.Scan
+	19,  // 26: claudefs.wire.Query.subscription:type_name -> claudefs.wire.Subscription
+	20,  // 27: claudefs.wire.StripeInfo.ref:type_name -> claudefs.wire.StripeRef
+	9,   // 28: claudefs.wire.Dirent.attr:type_name -> claudefs.wire.Attr
+	25,  // 29: claudefs.wire.Dirent.acls:type_name -> claudefs.wire.ACLs
+	9,   // 30: claudefs.wire.Answer.attr:type_name -> claudefs.wire.Attr
+	9,   // 31: claudefs.wire.Answer.dir:type_name -> claudefs.wire.Attr
+	24,  // 32: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
+	10,  // 33: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
+	26,  // 34: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
+	73,  // 35: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
+	27,  // 36: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
+	21,  // 37: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
+	22,  // 38: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
+	22,  // 39: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
+	23,  // 40: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
+	41,  // 41: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
+	42,  // 42: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
+	43,  // 43: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
+	44,  // 44: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
+	51,  // 45: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
+	52,  // 46: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
+	40,  // 47: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
+	29,  // 48: claudefs.wire.Answer.room:type_name -> claudefs.wire.Quota
+	30,  // 49: claudefs.wire.Answer.volumes:type_name -> claudefs.wire.Volume
+	31,  // 50: claudefs.wire.Answer.snapshots:type_name -> claudefs.wire.DirSnapshot
+	32,  // 51: claudefs.wire.Answer.schedules:type_name -> claudefs.wire.Schedule
+	33,  // 52: claudefs.wire.Answer.backups:type_name -> claudefs.wire.BackupRecord
+	37,  // 53: claudefs.wire.Answer.inodes:type_name -> claudefs.wire.ScannedInode
+	38,  // 54: claudefs.wire.Answer.rows:type_name -> claudefs.wire.ExtentRow
+	59,  // 55: claudefs.wire.Answer.grants:type_name -> claudefs.wire.Grant
+	65,  // 56: claudefs.wire.Answer.client_limits:type_name -> claudefs.wire.ClientLimit
+	68,  // 57: claudefs.wire.Answer.owner_quotas:type_name -> claudefs.wire.OwnerQuota
+	39,  // 58: claudefs.wire.Answer.sparse_rows:type_name -> claudefs.wire.MixedRow
+	25,  // 59: claudefs.wire.Answer.acls:type_name -> claudefs.wire.ACLs
+	29,  // 60: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
+	34,  // 61: claudefs.wire.Link.version:type_name -> claudefs.wire.Version
+	9,   // 62: claudefs.wire.ScannedInode.attr:type_name -> claudefs.wire.Attr
+	34,  // 63: claudefs.wire.ScannedInode.content:type_name -> claudefs.wire.Version
+	34,  // 64: claudefs.wire.ScannedInode.permissions:type_name -> claudefs.wire.Version
+	34,  // 65: claudefs.wire.ScannedInode.times:type_name -> claudefs.wire.Version
+	35,  // 66: claudefs.wire.ScannedInode.links:type_name -> claudefs.wire.Link
+	36,  // 67: claudefs.wire.ScannedInode.xattrs:type_name -> claudefs.wire.Xattr
+	10,  // 68: claudefs.wire.ExtentRow.extent:type_name -> claudefs.wire.Extent
+	38,  // 69: claudefs.wire.MixedRow.row:type_name -> claudefs.wire.ExtentRow
+	9,   // 70: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
+	10,  // 71: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
+	9,   // 72: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
+	10,  // 73: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
+	46,  // 74: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
+	9,   // 75: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
+	48,  // 76: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
+	41,  // 77: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
+	55,  // 78: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
+	56,  // 79: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
+	58,  // 80: claudefs.wire.Grant.volumes:type_name -> claudefs.wire.GrantVolume
+	57,  // 81: claudefs.wire.Grant.limit:type_name -> claudefs.wire.RateLimit
+	60,  // 82: claudefs.wire.Grant.ancestors:type_name -> claudefs.wire.GrantAncestor
+	59,  // 83: claudefs.wire.Confinement.grant:type_name -> claudefs.wire.Grant
+	62,  // 84: claudefs.wire.Confinement.ancestors:type_name -> claudefs.wire.AncestorPermissions
+	57,  // 85: claudefs.wire.ClientLimit.limit:type_name -> claudefs.wire.RateLimit
+	67,  // 86: claudefs.wire.AccessRules.grants:type_name -> claudefs.wire.GrantRule
+	65,  // 87: claudefs.wire.AccessRules.clients:type_name -> claudefs.wire.ClientLimit
+	57,  // 88: claudefs.wire.GrantRule.limit:type_name -> claudefs.wire.RateLimit
+	29,  // 89: claudefs.wire.OwnerQuota.quota:type_name -> claudefs.wire.Quota
+	71,  // 90: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
+	69,  // 91: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
+	70,  // 92: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
+	72,  // 93: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
+	76,  // 94: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
+	75,  // 95: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
+	61,  // 96: claudefs.wire.Map.confinement:type_name -> claudefs.wire.Confinement
+	74,  // 97: claudefs.wire.Map.sparse:type_name -> claudefs.wire.SparseMap
+	69,  // 98: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
+	70,  // 99: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
+	96,  // 100: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
+	95,  // 101: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
+	93,  // 102: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
+	79,  // 103: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
+	92,  // 104: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
+	57,  // 105: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
+	144, // 106: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	99,  // 107: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
+	98,  // 108: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
+	100, // 109: claudefs.wire.Heartbeat.mapped_files:type_name -> claudefs.wire.MappedFile
+	78,  // 110: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
+	145, // 111: claudefs.wire.Heartbeat.use:type_name -> claudefs.wire.UseReport
+	6,   // 112: claudefs.wire.Heartbeat.failed_paths:type_name -> claudefs.wire.FailedPath
+	79,  // 113: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
+	0,   // 114: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
+	82,  // 115: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
+	82,  // 116: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
+	1,   // 117: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
+	2,   // 118: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
+	89,  // 119: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
+	90,  // 120: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
+	91,  // 121: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
+	66,  // 122: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
+	92,  // 123: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
+	94,  // 124: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	57,  // 125: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
+	101, // 126: claudefs.wire.HeartbeatReply.breaks:type_name -> claudefs.wire.Breaks
+	14,  // 127: claudefs.wire.HeartbeatReply.now:type_name -> claudefs.wire.LeaderTime
+	73,  // 128: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	26,  // 129: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	23,  // 130: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	79,  // 131: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
+	107, // 132: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
+	143, // 133: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
+	69,  // 134: claudefs.wire.StatusReply.awaited_seeds:type_name -> claudefs.wire.Node
+	140, // 135: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	98,  // 136: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
+	100, // 137: claudefs.wire.StatusReply.mapped_files:type_name -> claudefs.wire.MappedFile
+	146, // 138: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	18,  // 139: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
+	142, // 140: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	64,  // 141: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
+	63,  // 142: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
+	105, // 143: claudefs.wire.StatusReply.write_space:type_name -> claudefs.wire.WriteSpace
+	104, // 144: claudefs.wire.StatusReply.overdue_snapshots:type_name -> claudefs.wire.OverdueSnapshot
+	147, // 145: claudefs.wire.StatusReply.refused_purges:type_name -> claudefs.wire.PurgeRefusal
+	106, // 146: claudefs.wire.WriteSpace.refusal:type_name -> claudefs.wire.SpaceRefusal
+	59,  // 147: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	57,  // 148: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	111, // 149: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	112, // 150: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	111, // 151: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	115, // 152: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	116, // 153: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	117, // 154: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	122, // 155: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	96,  // 156: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	121, // 157: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	148, // 158: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	119, // 159: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
+	6,   // 160: claudefs.wire.InspectReply.failed_paths:type_name -> claudefs.wire.FailedPath
+	120, // 161: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
+	138, // 162: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
+	131, // 163: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	22,  // 164: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	131, // 165: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	131, // 166: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	134, // 167: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
+	131, // 168: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	131, // 169: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	131, // 170: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	138, // 171: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	6,   // 172: claudefs.wire.SessionFault.failed_paths:type_name -> claudefs.wire.FailedPath
+	95,  // 173: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	174, // [174:174] is the sub-list for method output_type
+	174, // [174:174] is the sub-list for method input_type
+	174, // [174:174] is the sub-list for extension type_name
+	174, // [174:174] is the sub-list for extension extendee
+	0,   // [0:174] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -13981,14 +14251,15 @@ func file_wire_wirepb_wire_proto_init() {
 	}
 	file_wire_wirepb_monitor_proto_init()
 	file_wire_wirepb_use_proto_init()
-	file_wire_wirepb_wire_proto_msgTypes[39].OneofWrappers = []any{}
+	file_wire_wirepb_wire_proto_msgTypes[0].OneofWrappers = []any{}
+	file_wire_wirepb_wire_proto_msgTypes[42].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   138,
+			NumMessages:   141,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
