@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cmd/cfs/internal/doctor"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
 )
 
 // doctorTimeout is how long "cfs doctor" waits for a mount.
@@ -17,12 +18,14 @@ const doctorTimeout = 10 * time.Second
 // newDoctorCmd returns "cfs doctor".
 func newDoctorCmd() *cobra.Command {
 	var asJSON bool
+	var id clientcmd.Identity
 	cmd := &cobra.Command{
 		Use:   "doctor [MOUNTPOINT]",
 		Short: "show the fast paths of this host and a mount, and how to turn on missing ones",
 		Long: `Shows which fast paths this host offers: FUSE over io_uring, passthrough, io_uring for
 devices, SIMD and huge pages. With MOUNTPOINT, or any readable directory below it, also shows
-which ones that mount uses. Says how to turn on each missing one.
+which ones that mount uses, and which interfaces its data takes. Says how to turn on each missing
+one.
 
 Changes nothing. Only root can ask the kernel for its FUSE features; others see them as unknown.
 A missing fast path does not affect the exit status.`,
@@ -41,6 +44,9 @@ A missing fast path does not affect the exit status.`,
 			if err != nil {
 				return err
 			}
+			if path != "" {
+				r.CheckNetwork(ctx, &id)
+			}
 			return cli.NewOutput(cmd, asJSON).Print(r, func(w io.Writer) error {
 				if err := printChecks(w, r.Host, "host: Linux "+r.Kernel); err != nil || path == "" {
 					return err
@@ -50,6 +56,7 @@ A missing fast path does not affect the exit status.`,
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as JSON")
+	id.Add(cmd.Flags())
 	return cmd
 }
 

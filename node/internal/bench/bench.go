@@ -31,8 +31,8 @@ const (
 	maxSyncs = 101
 	syncFile = "bench.tmp"
 
-	// A stream has one request in flight on each of its connections. Their size follows the link's
-	// speed, so that each takes less than maxChunkTime.
+	// A stream has one request in flight on each of a path's connections. Their size follows the
+	// link's speed, so that each takes less than maxChunkTime.
 	connections   = 8
 	minChunkBytes = 4 << 10
 	maxChunkBytes = 1 << 20
@@ -85,7 +85,7 @@ func (s *Server) Serve(ctx context.Context, r *wire.Request) (wire.Response, err
 	case *wirepb.Bench_Sync:
 		reply.SyncNs, err = s.timeSyncs(ctx, d)
 	case *wirepb.Bench_ReceiveFrom:
-		reply.BytesPerSecond, err = s.receive(ctx, step.ReceiveFrom, d)
+		err = s.receive(ctx, step.ReceiveFrom, d, reply)
 	default:
 		err = cfs.Errorf("", cfs.Unsupported, "unknown step")
 	}
@@ -162,25 +162,32 @@ func (s *Server) timeSyncs(ctx context.Context, d time.Duration) (medianNS uint6
 	return uint64(max(times[(len(times)-1)/2], 1)), nil
 }
 
-// receive streams from another server, and returns the bytes per second.
-func (s *Server) receive(ctx context.Context, from uint32, d time.Duration) (uint64, error) {
+// receive streams from another server over the paths that shards take, and records the result.
+func (s *Server) receive(ctx context.Context, from uint32, d time.Duration, reply *wirepb.BenchReply) error {
 	nodes := s.Map().Nodes
 	at := slices.IndexFunc(nodes, func(n cfs.Node) bool { return uint32(n.ID) == from })
 	if at < 0 {
-		return 0, cfs.Errorf("", cfs.NotFound, "the cluster has no node %d", from)
+		return cfs.Errorf("", cfs.NotFound, "the cluster has no node %d", from)
+	}
+	pool := wire.NewPool(s.Dial, 1)
+	defer pool.Close()
+	paths, err := pool.DataPaths(ctx, nodes[at].Addr)
+	if err != nil {
+		return err
 	}
 	var group sync.WaitGroup
 	var sum atomic.Uint64
-	errs := make([]error, connections)
+	errs := make([]error, connections*len(paths))
 	for i := range errs {
 		group.Go(func() {
-			rate, err := s.receiveOne(ctx, nodes[at].Addr, d)
+			rate, err := s.receiveOne(ctx, paths[i%len(paths)].Remote, d)
 			sum.Add(rate)
 			errs[i] = err
 		})
 	}
 	group.Wait()
-	return sum.Load(), cmp.Or(errs...)
+	reply.BytesPerSecond, reply.Interfaces = sum.Load(), []byte(wire.DescribeInterfaces(paths))
+	return cmp.Or(errs...)
 }
 
 // receiveOne runs one connection of a stream. It is a new one, so no other request waits behind it.

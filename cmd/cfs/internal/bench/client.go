@@ -13,6 +13,8 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
+	"github.com/claudefs/claudefs/wire"
 )
 
 const (
@@ -43,7 +45,18 @@ func measureClient(ctx context.Context, cfg Config) []*Row {
 	if write.BytesPerSecond == 0 {
 		write.Error = read.Error
 	}
+	write.Detail = describeRoute(ctx, cfg)
+	read.Detail = write.Detail
 	return []*Row{write, read}
+}
+
+// describeRoute names the interfaces that this machine's shards take, or returns "".
+func describeRoute(ctx context.Context, cfg Config) string {
+	ctx, cancel := context.WithTimeout(ctx, stepGrace)
+	defer cancel()
+	dial := wire.DialConfig{Hello: wire.Identity{Name: cfg.Client.Name, Admin: true}, TLS: cfg.Client.TLS, Network: cfg.Client.Network}
+	route, _ := clientcmd.FindDataRoute(ctx, dial, cfg.Client.Servers) // The rows have any error.
+	return wire.DescribeInterfaces(route.Paths)
 }
 
 func writeAndRead(ctx context.Context, cfg Config, write, read *Row) (err error) {

@@ -160,7 +160,9 @@ func networkRows(nodes []admin.Node, streams []stream) (rows []*Row) {
 	}
 	in, out, byEnds := map[cfs.NodeID]uint64{}, map[cfs.NodeID]uint64{}, map[[2]cfs.NodeID]*Row{}
 	var paths []*Row
+	interfaces := map[cfs.NodeID]string{}
 	for _, s := range streams {
+		interfaces[s.to] = cmp.Or(interfaces[s.to], string(s.Interfaces))
 		in[s.to], out[s.from] = max(in[s.to], s.BytesPerSecond), max(out[s.from], s.BytesPerSecond)
 		ends := [2]cfs.NodeID{min(s.from, s.to), max(s.from, s.to)}
 		if byEnds[ends] == nil {
@@ -172,7 +174,8 @@ func networkRows(nodes []admin.Node, streams []stream) (rows []*Row) {
 		path.BytesPerSecond, path.Error = min(path.BytesPerSecond, s.BytesPerSecond), cmp.Or(path.Error, describe(s.err))
 	}
 	for _, n := range nodes {
-		row := &Row{Kind: Network, Name: fmt.Sprint("link of node ", n.ID), Node: n.ID, Detail: n.Addr, BytesPerSecond: min(in[n.ID], out[n.ID])}
+		row := &Row{Kind: Network, Name: fmt.Sprint("link of node ", n.ID), Node: n.ID, BytesPerSecond: min(in[n.ID], out[n.ID])}
+		row.Detail = cmp.Or(interfaces[n.ID], n.Addr) // An older server names none.
 		if row.BytesPerSecond == 0 {
 			row.Error = "its streams failed"
 		}

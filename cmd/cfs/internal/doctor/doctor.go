@@ -29,6 +29,8 @@ type Report struct {
 	Host       []Check `json:"host"`
 	Mountpoint string  `json:"mountpoint,omitempty"`
 	Mount      []Check `json:"mount,omitempty"`
+
+	source string // of the mount, as in the mount table
 }
 
 // Examine checks this host and, unless path is empty, the mount that contains that directory. It
@@ -43,7 +45,7 @@ func Examine(ctx context.Context, path string) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.Mountpoint, r.Mount = m.point, m.checks(h)
+	r.Mountpoint, r.Mount, r.source = m.point, m.checks(h), m.source
 	return r, nil
 }
 

@@ -27,7 +27,7 @@ const (
 
 // mount holds the facts about a mount.
 type mount struct {
-	point            string
+	point, source    string
 	flags            uint32          // of mountctl.Info
 	cache            *cachectl.Reply // nil if the daemon predates the request
 	readAheadSetting string          // a path in /sys
@@ -90,7 +90,7 @@ func probeMount(path string) (mount, error) {
 	if err != nil && !isUnknownRequest(err) {
 		return mount{}, err
 	}
-	m := mount{point: entry.Point, flags: info.Flags, readAheadSetting: filepath.Join("/sys/class/bdi", entry.Dev, "read_ahead_kb")}
+	m := mount{point: entry.Point, source: entry.Source, flags: info.Flags, readAheadSetting: filepath.Join("/sys/class/bdi", entry.Dev, "read_ahead_kb")}
 	m.readAhead = readSetting(m.readAheadSetting)
 	if reply, err := cachectl.Do(dir, cachectl.Status); err == nil {
 		m.cache = &reply
