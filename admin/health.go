@@ -123,6 +123,7 @@ func (v *survey) runChecks() Health {
 	h.limit("nodes", func() { h.checkNodes(v, inOutage) })
 	h.limit("metadata replicas", func() { h.checkReplicas(v) })
 	h.limit("links and clients", func() { h.checkLinks(v) })
+	h.limit("network paths", func() { h.checkPaths(v) })
 	h.limit("clients with losses", func() { h.checkLosses(v) })
 	h.limit("files with unsafe mappings", func() { h.checkMappedFiles(v) })
 	h.limit("fault injection", func() { h.checkFaultInjection(v) })

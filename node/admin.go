@@ -194,6 +194,7 @@ func (n *Node) inspect() *wirepb.InspectReply {
 	for _, f := range n.devices.failures() {
 		reply.FailedDevices = append(reply.FailedDevices, &wirepb.FailedDevice{Id: uint32(f.id), Path: f.path, Error: f.err.Error(), Awaited: f.missing})
 	}
+	n.reportNetworks(reply)
 	n.host.Report(reply)
 	reply.Host.Crashes = uint32(n.crashes.Recent())
 	return reply

@@ -66,6 +66,7 @@ type state struct {
 	MetricsHTTP       string `json:"metrics_http,omitempty"`
 	JoinedAsSeed      bool   `json:"joined_as_seed,omitempty"`
 	ReplicationTarget string `json:"replication_target,omitempty"`
+	AdvertiseDetected bool   `json:"advertise_detected,omitempty"`
 	// DeviceFile is the absolute path of the device file in the data directory, if one is in use.
 	DeviceFile string `json:"device_file,omitempty"`
 }
@@ -319,6 +320,7 @@ func parseState(raw []byte) (state, error) {
 // record stores the settings that a later start takes from the data directory.
 func (s *state) record(cfg *Config) {
 	s.Listen, s.Advertise = cfg.Listen, cfg.Advertise
+	s.AdvertiseDetected = cfg.advertiseDetected
 	s.NodeName, s.SiteName = cmp.Or(cfg.NodeName, s.NodeName), cmp.Or(cfg.SiteName, s.SiteName)
 	s.FailureDomain = cmp.Or(cfg.FailureDomain, s.FailureDomain)
 	s.MetricsHTTP = cmp.Or(cfg.MetricsHTTP, s.MetricsHTTP)

@@ -152,8 +152,27 @@ func (c *Config) defaultJoinAddrs(ctx context.Context) error {
 		}
 		local, _, _ := net.SplitHostPort(conn.LocalAddr().String())
 		_ = conn.Close()
-		c.Advertise = net.JoinHostPort(local, port)
+		c.Advertise, c.advertiseDetected = net.JoinHostPort(local, port), true
 		return nil
 	}
 	return offline
+}
+
+// detectAgain replaces the address that an earlier start has detected. That one stays if the
+// network is not up yet, or if the new one would be of use only to this machine.
+func (c *Config) detectAgain(ctx context.Context) {
+	last := c.Advertise
+	c.Advertise, c.advertiseDetected = "", false
+	if host, _, _ := net.SplitHostPort(c.Listen); !isWildcard(host) {
+		return // The server advertises the address that it listens on.
+	}
+	isLoopback := func(addr string) bool {
+		parsed, _ := netip.ParseAddrPort(addr)
+		return parsed.Addr().IsLoopback()
+	}
+	_ = c.defaultJoinAddrs(ctx) // It sets no address if it fails.
+	becameLocal := isLoopback(c.Advertise) && !isLoopback(last)
+	if c.Advertise == "" || becameLocal {
+		c.Advertise, c.advertiseDetected = last, true
+	}
 }

@@ -55,7 +55,7 @@ func writeSettings(w io.Writer, c *Config, windows Windows) error {
 		{"version", version.String()}, {"go", runtime.Version()}, {"arch", runtime.GOARCH}, {"cpus", runtime.GOMAXPROCS(0)},
 		{"host", unix.ByteSliceToString(host.Nodename[:])}, {"kernel", unix.ByteSliceToString(host.Release[:])},
 		{"cluster", c.ClusterID}, {"node", c.NodeID}, {"site", c.siteID()}, {"failure domain", c.FailureDomain},
-		{"listen", c.Listen}, {"advertise", c.Advertise}, {"seeds", c.Seeds}, {"replication target", c.ReplicationTarget},
+		{"listen", c.Listen}, {"advertise", c.Advertise}, {"networks", c.Networks}, {"seeds", c.Seeds}, {"replication target", c.ReplicationTarget},
 		{"data directory", c.DataDir}, {"devices", c.Devices}, {"backup directory", c.Backups.Dir}, {"tls", c.TLS},
 		{"out after", c.OutAfter}, {"scrub rate", c.ScrubBytesPerSecond}, {"restripe rate", c.RestripeBytesPerSecond},
 		{"max connections", c.MaxConnections}, {"max leases", c.MaxLeases}, {"metadata cache", c.MetadataCacheBytes},

@@ -81,9 +81,18 @@ func (n *Node) heartbeats(ctx context.Context) {
 		if failing = err != nil; failing {
 			timer.Reset(heartbeatRetry)
 		} else {
-			timer.Reset(heartbeatEvery)
+			timer.Reset(n.cfg.heartbeatInterval())
 		}
 	}
+}
+
+// heartbeatInterval leaves a server with several networks the time to change its path to the
+// leader before it is suspected.
+func (c *Config) heartbeatInterval() time.Duration {
+	if len(c.Networks) > 0 {
+		return heartbeatEvery / 2
+	}
+	return heartbeatEvery
 }
 
 // heartbeat returns the node's report. It takes no lock that is held during a device's I/O or scan.

@@ -265,7 +265,7 @@ func (n *Node) sessionBeat(ctx context.Context, ls *leaderState, m *wirepb.Heart
 		ls.mapped.add(id, p.Name, m.MappedFiles, arrived)
 	}
 	n.cfg.observeHeartbeat(m, p)
-	ls.sessions.noteUnreachable(id, m.Unreachable, n.Map())
+	ls.sessions.noteUnreachable(id, m.Unreachable, m.FailedPaths, n.Map())
 	ls.sessions.noteStoppedJobs(id, m.StoppedJobs)
 	grant, err := ls.reserve(ctx, id, m.Space)
 	if err != nil {

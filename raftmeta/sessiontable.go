@@ -43,8 +43,9 @@ type liveness struct {
 	settledBelow uint64
 	service      serviceRole
 
-	unreachable []cfs.NodeID // from its last heartbeat
-	overdue     cfs.Ino      // the inode of a recall that it was holding up at overdueAt
+	unreachable []cfs.NodeID         // from its last heartbeat
+	failedPaths []*wirepb.FailedPath // likewise
+	overdue     cfs.Ino              // the inode of a recall that it was holding up at overdueAt
 	overdueAt   time.Time
 	stoppedJobs uint32 // from its last heartbeat
 }
@@ -162,8 +163,14 @@ func (t *sessionTable) fence(id cfs.SessionID) bool {
 	})
 }
 
-// noteUnreachable records the nodes that a client cannot reach, as far as the map has them up.
-func (t *sessionTable) noteUnreachable(id cfs.SessionID, reported []uint32, m *cfs.Map) {
+// maxFailedPaths bounds the failed paths that are kept for a session.
+const maxFailedPaths = 4
+
+// noteUnreachable records the nodes that a client cannot reach, as far as the map has them up, and
+// the first few of its failed paths.
+func (t *sessionTable) noteUnreachable(id cfs.SessionID, reported []uint32, paths []*wirepb.FailedPath, m *cfs.Map) {
+	paths = slices.Clone(paths[:min(len(paths), maxFailedPaths)])
+	paths = slices.DeleteFunc(paths, func(p *wirepb.FailedPath) bool { return !isAddr(p.Addr) })
 	var nodes []cfs.NodeID
 	for i := 0; len(reported) > 0 && i < len(m.Nodes); i++ {
 		if n := &m.Nodes[i]; n.State == cfs.StateUp && slices.Contains(reported[:min(len(reported), len(m.Nodes))], uint32(n.ID)) {
@@ -171,7 +178,7 @@ func (t *sessionTable) noteUnreachable(id cfs.SessionID, reported []uint32, m *c
 		}
 	}
 	t.update(id, func(s *liveness) bool {
-		s.unreachable = nodes
+		s.unreachable, s.failedPaths = nodes, paths
 		return true
 	})
 }
@@ -197,11 +204,11 @@ func (t *sessionTable) unreachableSets() (sets [][]cfs.NodeID) {
 	return slices.CompactFunc(sets, slices.Equal)
 }
 
-// faults describes the clients that hold up others, have stopped jobs or cannot reach a server, in
-// that order.
+// faults describes the clients that hold up others, have stopped jobs, cannot reach a server or
+// have a failed path, in that order.
 func (t *sessionTable) faults() (faults []*wirepb.SessionFault) {
 	t.filter(func(id cfs.SessionID, s *liveness) bool {
-		cutOff := len(s.unreachable) > 0 && time.Since(s.lastSeen) < faultMemory
+		cutOff := len(s.unreachable)+len(s.failedPaths) > 0 && time.Since(s.lastSeen) < faultMemory
 		if time.Since(s.overdueAt) > faultMemory {
 			s.overdue = 0
 		}
@@ -209,7 +216,7 @@ func (t *sessionTable) faults() (faults []*wirepb.SessionFault) {
 			s.stoppedJobs = 0
 		}
 		if cutOff || s.overdue != 0 || s.stoppedJobs > 0 {
-			f := &wirepb.SessionFault{Session: uint64(id), Name: []byte(s.name), OverdueIno: uint64(s.overdue), StoppedJobs: s.stoppedJobs}
+			f := &wirepb.SessionFault{Session: uint64(id), Name: []byte(s.name), OverdueIno: uint64(s.overdue), StoppedJobs: s.stoppedJobs, FailedPaths: s.failedPaths}
 			for _, n := range s.unreachable {
 				f.Unreachable = append(f.Unreachable, uint32(n))
 			}
@@ -218,7 +225,8 @@ func (t *sessionTable) faults() (faults []*wirepb.SessionFault) {
 		return false
 	})
 	slices.SortFunc(faults, func(a, b *wirepb.SessionFault) int {
-		return cmp.Or(cmp.Compare(b.OverdueIno, a.OverdueIno), cmp.Compare(b.StoppedJobs, a.StoppedJobs), cmp.Compare(a.Session, b.Session))
+		return cmp.Or(cmp.Compare(b.OverdueIno, a.OverdueIno), cmp.Compare(b.StoppedJobs, a.StoppedJobs),
+			cmp.Compare(min(len(b.Unreachable), 1), min(len(a.Unreachable), 1)), cmp.Compare(a.Session, b.Session))
 	})
 	return faults[:min(len(faults), maxSessionFaults)]
 }

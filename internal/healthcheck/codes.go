@@ -64,6 +64,7 @@ const (
 	ClockSkew               Code = "clock-skew"
 	Maintenance             Code = "maintenance"
 	FaultInjection          Code = "fault-injection"
+	PathDown                Code = "path-down"
 	ClientLinkDown          Code = "client-link-down"
 	ClientSlow              Code = "client-slow"
 	ClientLostChanges       Code = "client-lost-changes"

@@ -13,6 +13,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/internal/sim"
 	"github.com/claudefs/claudefs/internal/sim/simhost"
+	"github.com/claudefs/claudefs/internal/sim/simnet"
 	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/internal/verify/nemesis"
 	"github.com/claudefs/claudefs/node"
@@ -86,6 +87,11 @@ var faults = map[string]fault{
 	"all metadata disks full":  {maxLength: 8 * time.Second, inject: func(t target) func() { return t.fillMetadataDisks(t.Servers...) }},
 }
 
+// cutPath is the fault of plans with Networks.
+var cutPath = fault{inject: func(t target) func() {
+	return t.world.Net.Unplug(t.eitherEnd().IP, t.rng.IntN(simnet.ExtraNetworks+1))
+}}
+
 func (s *site) aim(f fault, rng *rand.Rand) target {
 	if f.damages {
 		return target{s, s.weakServer, rng}
@@ -94,8 +100,7 @@ func (s *site) aim(f fault, rng *rand.Rand) target {
 }
 
 // schedulable adapts a fault to package nemesis.
-func (s *site) schedulable(name string) nemesis.Fault {
-	f := faults[name]
+func (s *site) schedulable(name string, f fault) nemesis.Fault {
 	length := nemesis.Range{Min: f.minLength, Max: f.maxLength}
 	if f.maxLength == 0 {
 		length.Max = pick[time.Duration](s.rng, 1, 5, 16) * time.Second

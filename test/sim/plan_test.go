@@ -32,6 +32,8 @@ type plan struct {
 	Sites []layout
 
 	TLS, Encrypt, WriteBehind, Restripe, Scrub bool
+	// Networks gives the servers two networks for shards, and adds the fault "cut path".
+	Networks bool `json:",omitempty"`
 	// WriteThrough disables range leases, as in an upgraded cluster.
 	WriteThrough bool
 	// ShortLog truncates the Raft log often, and SmallDisk leaves no room to retain it. With both,
@@ -156,6 +158,7 @@ func randomPlan(seed uint64) plan {
 	p.pickOutage(rng)
 	p.MaxLeases = pick(rng, 0, 0, 0, 0, 200, 600) // With a small limit, the leader keeps shedding.
 	p.RowTime = pick(rng, 0, time.Microsecond, 40*time.Microsecond)
+	p.Networks = rng.IntN(3) == 0
 	return p
 }
 

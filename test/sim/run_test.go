@@ -197,7 +197,10 @@ func (r *run) underFaults() {
 		s.startCommands(ctx)
 		s.startUpgrade()
 		for _, name := range r.Faults {
-			schedule.Faults = append(schedule.Faults, s.schedulable(name))
+			schedule.Faults = append(schedule.Faults, s.schedulable(name, faults[name]))
+		}
+		for i := 0; r.Networks && i <= len(r.Faults)/4; i++ { // It is a fifth of the faults.
+			schedule.Faults = append(schedule.Faults, s.schedulable("cut path", cutPath))
 		}
 	}
 	_, err := schedule.Run(ctx)

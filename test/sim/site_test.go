@@ -46,7 +46,7 @@ type site struct {
 
 func newSite(r *run, name string, l layout) *site {
 	s := &site{run: r, name: name, claimed: map[*testcluster.Server]bool{}, snapshots: map[string]tree{}}
-	opt := testcluster.Options{World: r.world, Name: name, Servers: l.Servers, Devices: l.Devices, DeviceBytes: r.DeviceBytes, TLS: r.TLS, Configure: s.configure}
+	opt := testcluster.Options{World: r.world, Name: name, Servers: l.Servers, Devices: l.Devices, DeviceBytes: r.DeviceBytes, TLS: r.TLS, Networks: r.Networks, Configure: s.configure}
 	if first := len(r.sites) == 0; first && r.has("fill") || !first && r.SmallPeer {
 		opt.DeviceBytes = l.smallDeviceBytes()
 	}

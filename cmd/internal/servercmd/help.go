@@ -4,7 +4,7 @@ import "github.com/claudefs/claudefs/cmd/internal/cli"
 
 // flagGroups are the sections in the help of "server" and "server join".
 var flagGroups = []cli.FlagGroup{
-	{Title: "Create or join a cluster", Flags: "cluster-id node-id seed-nodes seed listen advertise failure-domain"},
+	{Title: "Create or join a cluster", Flags: "cluster-id node-id seed-nodes seed listen advertise networks failure-domain"},
 	{Title: "Store data", Flags: "data-dir device device-size max-inline-data force"},
 	{Title: "Authenticate and encrypt", Flags: "tls bootstrap-token token master-key-* previous-master-key-*"},
 	{Title: "Back up the metadata", Flags: "backup-*"},

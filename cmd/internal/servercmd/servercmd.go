@@ -106,6 +106,7 @@ func (f *flags) common(cmd *cobra.Command, dataDir string) {
 	fl.StringVar(&f.cfg.FailureDomain, "failure-domain", "", "`NAME` of this server's rack or zone; stripes are placed to survive the loss of one (default: the last name given, or none)")
 	fl.StringVar(&f.cfg.ReplicationTarget, "replication-target", "", "HOST[:PORT] of the conduit to the other site; see \"cfs admin replication pair --help\"")
 	fl.StringVar(&f.cfg.Listen, "listen", "", "HOST[:PORT] to listen on (default with seeds: all addresses, and the seed node's port or 9400)")
+	fl.StringSliceVar(&f.cfg.Networks, "networks", nil, "subnets that carry file data, such as 10.1.0.0/16,10.2.0.0/16 (default: none, so data goes to the advertised address)")
 	fl.StringVar(&f.cfg.Advertise, "advertise", "", "HOST[:PORT] at which others reach this server (default: its entry in --seed-nodes, or its own address)")
 	fl.StringVar(&f.cfg.DataDir, "data-dir", dataDir, "directory for the server's identity and metadata replica")
 	fl.StringSliceVar(&f.cfg.Devices, "device", nil, "block devices or files that store data, comma-separated or repeated (default: a device file in the data directory)")
