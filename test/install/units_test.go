@@ -21,9 +21,10 @@ func TestUnitsUnderSystemd(t *testing.T) {
 	testkit.NeedRoot(t)
 	testkit.NeedFUSE(t)
 	testkit.NeedPrograms(t, "systemctl", "ip")
+	binary := testkit.Build(t, "cfs") // A slow build must not use up the time limit.
 	ctx, cancel := context.WithTimeout(t.Context(), testkit.TimeLimit(3*time.Minute))
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "bash", "testdata/systemd.sh", t.TempDir(), testkit.Build(t, "cfs"), "../../packaging", "testdata/units.sh")
+	cmd := exec.CommandContext(ctx, "bash", "testdata/systemd.sh", t.TempDir(), binary, "../../packaging", "testdata/units.sh")
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // It removes the container.
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState.ExitCode() == noContainer {
