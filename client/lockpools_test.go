@@ -167,6 +167,26 @@ func TestEachMemberOfAPoolLearnsOfItsLoss(t *testing.T) {
 	})
 }
 
+// The cluster may have ended the session of a client that is out of contact, and with it the pool.
+func TestNoReaderJoinsAPoolOutOfContact(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		cl, ctx := newCluster(t, oneDevice), t.Context()
+		i, others := cl.poolers(t, 1)
+		c, clock := cl.mountWithClock(t)
+		c.PoolSharedLocks()
+		for owner := range uint64(3) {
+			must(t, c.SetLock(ctx, i, flock(owner, cfs.LockRead), false))
+		}
+		wantKind(t, others[0].SetLock(ctx, i, flock(9, cfs.LockWrite), false), cfs.Locked)
+		clock.Add(int64(time.Hour)) // The machine was suspended.
+		cl.expire(c.Session())
+		must(t, others[0].SetLock(ctx, i, flock(9, cfs.LockWrite), false))
+		if err := c.SetLock(ctx, i, flock(7, cfs.LockRead), false); err == nil {
+			t.Error("a reader shares a lock that a writer holds")
+		}
+	})
+}
+
 func TestPoolOutlivesItsProcess(t *testing.T) {
 	const readers = 100
 	for name, succeed := range map[string]func(*testing.T, *cluster, cfs.Ino, *client.Client) *client.Client{

@@ -108,6 +108,29 @@ func TestPolicyDecidesForUnnamedCallers(t *testing.T) {
 	}
 }
 
+func TestStepsOfABatchJobShareOneStop(t *testing.T) {
+	l := NewLedger(StopJobs)
+	lose(l, step)
+	lose(l, Writer{alice, 10, step.Instance})
+	if n := l.StoppedJobs(); n != 1 {
+		t.Errorf("%d jobs are stopped", n)
+	}
+}
+
+func TestOldestDormantStopIsDropped(t *testing.T) {
+	l := NewLedger(StopJobs)
+	for group := range uint32(maxDormant + 1) {
+		lose(l, Writer{alice, 1 + group, Instance(1 + group)})
+	}
+	all := l.Stops(cfs.AnyUser)
+	for _, s := range all {
+		l.SetJobState(s, Dormant)
+	}
+	if left := l.Stops(cfs.AnyUser); len(left) != maxDormant || left[0].Writer != all[1].Writer {
+		t.Errorf("%d stops are left, from %+v on", len(left), left[0].Writer)
+	}
+}
+
 func TestClearFreesOnlyTheOwnersJobsAndFiles(t *testing.T) {
 	l, bobs := NewLedger(StopJobs), as(bob, nextLogin)
 	var settled []cfs.Ino

@@ -136,6 +136,16 @@ func TestOldRemovalsAreForgotten(t *testing.T) {
 	o.wantFence("removals in contact", false)
 }
 
+func TestRemovalsAreRememberedForAWholeAbsence(t *testing.T) {
+	o := newClaimOutage(t)
+	o.heard = o.do(o.away, o.claiming(o.dir, "second")).Index
+	o.suspend()
+	o.do(o.other, o.unlinking("lock"))
+	o.now += int64(10 * keepRemovedFor)
+	o.do(o.other, o.unlinking("second"))
+	o.wantFence("removals that are far apart", false)
+}
+
 func TestNameTakenDuringTheReplayFences(t *testing.T) {
 	o := newClaimOutage(t)
 	o.do(o.away, o.claiming(o.dir, "second"), o.claiming(o.dir, "seen"))
