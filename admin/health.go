@@ -153,6 +153,7 @@ func (v *survey) runChecks() Health {
 	h.checkDomains(v.State)
 	h.checkHosts(v)
 	h.checkVersions(v)
+	h.checkTime(v)
 	h.limit("clocks", func() { h.checkClocks(v) })
 	h.limit("grown devices", func() { h.checkGrowth(v) })
 	h.checkFileBackup(v)

@@ -82,6 +82,8 @@ type PurgeResult struct {
 	KeptTrees uint64 `json:"kept_trees"`
 	// StoppedTrees has the trees that came into use after some of their files had been removed.
 	StoppedTrees []string `json:"stopped_trees"`
+	// Paused says why the cluster's time is in doubt, which prevents all removals, or is empty.
+	Paused string `json:"paused"`
 }
 
 // Purge lists or removes the regular files below a directory whose access, modification, change and
@@ -175,6 +177,10 @@ func (p *purger) request(ctx context.Context, action wirepb.Use_Action, files []
 		if p.result.Risks = append(p.result.Risks, risk); !slices.Contains(p.accept, reason) {
 			refused, texts = append(refused, risk.Reason), append(texts, risk.String())
 		}
+	}
+	p.result.Paused = reply.Paused
+	if p.opt.Delete && reply.Paused != "" {
+		return nil, retried, cfs.Errorf("", cfs.Denied, `not deleting below %q, because %s: see "cfs admin status"`, p.result.Path, reply.Paused)
 	}
 	if p.opt.Delete && reply.Refused {
 		return nil, retried, cfs.Errorf("", cfs.Denied, "not deleting below %q, because %s; if its files may go even so, pass --accept %s",

@@ -67,6 +67,7 @@ func (b *backend) run(ctx context.Context) error {
 	}
 	log := deleted.New(deleted.Config{
 		Dir: filepath.Join(b.cfg.StateDir, "deleted"), MaxBytes: b.cfg.DeletedBytes, Logger: b.cfg.Logger.With("part", "deleted"),
+		TrustedTime: func() (time.Time, error) { return client.TrustedTime(ctx) },
 	})
 	idx, err := index.Open(index.Config{
 		Dir: filepath.Join(b.cfg.StateDir, "index"), Admin: client, Rescan: b.cfg.Rescan, Recorder: log, Logger: b.cfg.Logger.With("part", "index"),

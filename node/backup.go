@@ -165,11 +165,17 @@ func (b *backupScheduler) round(ctx context.Context) error {
 	if m.Level < cfs.LevelVolumes {
 		return fmt.Errorf(`backups need feature level %d: run "cfs admin upgrade finish"`, cfs.LevelVolumes)
 	}
+	now, err := b.n.clusterTime(ctx)
+	if errors.Is(err, cfs.NotLeader) { // The next round asks its successor.
+		return nil
+	} else if err != nil {
+		return err
+	}
 	records, err := b.records(ctx)
 	if err != nil {
 		return err
 	}
-	if b.due(records) {
+	if b.due(records, now.Time) {
 		if _, _, err := b.take(ctx, m, b.newest); err != nil {
 			return err
 		}
@@ -177,7 +183,11 @@ func (b *backupScheduler) round(ctx context.Context) error {
 	if b.GiveWay {
 		err = b.giveWay(ctx, m)
 	}
-	return errors.Join(err, b.prune(ctx, m))
+	keep := b.Keep
+	if now.Distrust() != nil { // A wrong time may have made extra backups due.
+		keep = maxBackupKeep
+	}
+	return errors.Join(err, b.prune(ctx, m, keep))
 }
 
 // query is a backup.Querier.
@@ -200,7 +210,7 @@ func (b *backupScheduler) records(ctx context.Context) ([]cfs.Backup, error) {
 
 // due reports whether the newest backup is too old. It also consults the monotonic clock, because
 // a record's time may lie in the future.
-func (b *backupScheduler) due(records []cfs.Backup) bool {
+func (b *backupScheduler) due(records []cfs.Backup, now time.Time) bool {
 	if len(records) == 0 {
 		return true
 	}
@@ -208,7 +218,7 @@ func (b *backupScheduler) due(records []cfs.Backup) bool {
 	if last.ID != b.newest {
 		b.newest, b.newestSeen = last.ID, time.Now()
 	}
-	return max(b.n.cfg.now().Sub(time.Unix(0, last.CreatedNS)), time.Since(b.newestSeen)) >= b.Every
+	return max(now.Sub(time.Unix(0, last.CreatedNS)), time.Since(b.newestSeen)) >= b.Every
 }
 
 func (b *backupScheduler) call(ctx context.Context, req *wirepb.Backup, reply *wirepb.BackupReply) error {
@@ -243,8 +253,8 @@ func (b *backupScheduler) remove(ctx context.Context, records []cfs.Backup) erro
 	return nil
 }
 
-// prune removes the oldest records beyond Keep, and then the files that have no record.
-func (b *backupScheduler) prune(ctx context.Context, m *cfs.Map) error {
+// prune removes the oldest records beyond keep, and then the files that have no record.
+func (b *backupScheduler) prune(ctx context.Context, m *cfs.Map, keep int) error {
 	backup.RemoveAbandoned(b.Dir)
 	// A file gets its name after its record is complete, so the directory is read first.
 	entries, err := hostfs.ReadDir(b.Dir)
@@ -255,7 +265,7 @@ func (b *backupScheduler) prune(ctx context.Context, m *cfs.Map) error {
 	if err != nil {
 		return err
 	}
-	kept, surplus := map[uint64]bool{}, max(0, len(records)-b.Keep)
+	kept, surplus := map[uint64]bool{}, max(0, len(records)-keep)
 	for i, r := range records {
 		kept[r.ID] = i >= surplus
 	}

@@ -32,7 +32,7 @@ func (n *Node) serveAdmin(ctx context.Context, r *wire.Request) (wire.Response, 
 	case wire.VerbConsumerRemove:
 		return logged(n.journal.RemoveConsumer(ctx, m.Text))
 	case wire.VerbHealthMute:
-		return logged(mutes.Set(ctx, n.raftLog, n.cfg.Clock.Now(), m))
+		return logged(mutes.Set(ctx, n.raftLog, n.clock.Now(), m))
 	case wire.VerbHealthUnmute:
 		return logged(mutes.Remove(ctx, n.raftLog, m))
 	case wire.VerbSlotAssign:

@@ -61,6 +61,7 @@ type effects struct {
 	entries    []nameindex.Change
 	answers    []answer
 	bytes      int64 // of the entries' data
+	timeNS     int64 // of the state, or 0 if no entry has a command
 }
 
 type sessionChange struct {
@@ -143,6 +144,9 @@ func (l *loop) finish(r *run) error {
 			return err
 		}
 		l.followRoster()
+	}
+	if r.eff.timeNS != 0 {
+		l.n.clock.SetState(r.eff.timeNS)
 	}
 	last := r.entries[len(r.entries)-1]
 	l.applied = last.GetIndex()
@@ -233,6 +237,7 @@ func (l *loop) applyCommand(b kv.Batch, e *pb.Entry, p *proposal, eff *effects) 
 		return err
 	}
 	eff.note(cmd, reply)
+	eff.timeNS = l.machine.TimeNS()
 	if ls := eff.leader; ls != nil {
 		ls.restripe.Note(&l.machine, e.GetIndex(), cmd)
 		l.machine.ChangedEntries(func(dir cfs.Ino, name []byte, removed bool) {

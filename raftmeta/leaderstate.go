@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/clustertime"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/internal/backups"
@@ -42,6 +43,7 @@ type leaderHost interface {
 type leaderState struct {
 	host   leaderHost
 	cfg    *Config
+	clock  *clustertime.Clock
 	ended  <-chan struct{}
 	cancel context.CancelFunc
 
@@ -82,12 +84,17 @@ type leaderState struct {
 func (l *loop) startLeading() error {
 	n, term := l.n, l.hard.GetTerm()
 	ctx, cancel := context.WithCancel(context.Background())
-	ls := &leaderState{host: n.raftLog, cfg: &n.cfg, ended: ctx.Done(), cancel: cancel, waits: newLockWaits()}
+	ls := &leaderState{host: n.raftLog, cfg: &n.cfg, clock: n.clock, ended: ctx.Done(), cancel: cancel, waits: newLockWaits()}
 	err := ls.host.View(func(r fsm.Reader) error {
 		stored, _, err := fsm.ReadCheckpoint(r)
 		if err != nil {
 			return err
 		}
+		stateNS, err := fsm.TimeNS(r)
+		if err != nil {
+			return err
+		}
+		ls.clock.SetState(stateNS)
 		ls.restripe = restripequeue.New(l.applied, stored)
 		open, err := fsm.Sessions(r)
 		ls.leases = newLeases(n, term, open, ls.ended)
@@ -149,25 +156,25 @@ func (ls *leaderState) createServices(ctx context.Context, log serviceLog, raft 
 		Reports: func() []*wirepb.ServerKeys { return ls.topology.KeyReports() },
 	})
 	ls.topology = topology.New(log, raft, topology.Config{
-		NodeID: cfg.NodeID, Pool: cfg.Pool, Logger: cfg.Logger, Now: cfg.Clock.Now,
+		NodeID: cfg.NodeID, Pool: cfg.Pool, Logger: cfg.Logger, Now: ls.clock.Now,
 		NodeTimeout: cfg.NodeTimeout, OutAfter: cfg.OutAfter, JobInterval: cfg.JobInterval,
 		RaftHeartbeat: heartbeatTicks * cfg.TickInterval, Applied: log.n.indexes.applied.Load,
 		Wake: ls.loop.Wake, Unreachable: ls.sessions.unreachableSets, FirstDataKey: ls.dataKeys.First,
 	})
 	ls.volumes = volumes.New(log, volumes.Config{
-		Now: cfg.Clock.Now, PollInterval: controlInterval, SessionTimeout: cfg.SessionTimeout,
+		Time: ls.clock.Read, PollInterval: controlInterval, SessionTimeout: cfg.SessionTimeout,
 		Mounts: ls.snapshotMounts, Metrics: cfg.Metrics.volumes, Logger: cfg.Logger,
 	})
 	ls.tenants = tenants.New(log, tenants.Config{SyncSessions: ls.syncSelected, Isolate: cfg.Isolate, ReadExtents: cfg.ReadExtents})
-	ls.purges = purgelog.New(log, cfg.Clock.Now, cfg.SessionTimeout)
+	ls.purges = purgelog.New(log, ls.clock.Now, cfg.SessionTimeout)
 	ls.census = census.New(log, census.Config{
-		Applied: log.n.indexes.applied.Load, Now: cfg.Clock.Now,
+		Applied: log.n.indexes.applied.Load, Now: ls.clock.Now,
 		Charge: func(progress cfs.Scan, cost time.Duration) time.Duration {
 			return ls.scans.Charge(cfg.NodeID, progress, min(cost+pageOverhead, maxPageCost), time.Now())
 		},
 	})
 	ls.backups = backups.New(log, backups.Config{
-		NodeID: cfg.NodeID, Site: cfg.Site, Term: term, Now: cfg.Clock.Now,
+		NodeID: cfg.NodeID, Site: cfg.Site, Term: term, Now: ls.clock.Now,
 		MasterKeys: cfg.MasterKeys, ReadTimeout: cfg.backupReadTimeout, Logger: cfg.Logger,
 	})
 }

@@ -179,6 +179,7 @@ func (n *Node) loadRoster(m *cfs.Map, r fsm.Reader) error {
 	members, err := fsm.ReadMembers(r)
 	if err == nil {
 		n.roster.Store(newRoster(m, members, n.cfg.Peers))
+		n.followVoters()
 	}
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/clustertime"
 	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/mapdelta"
 	"github.com/claudefs/claudefs/internal/masterkey"
@@ -36,6 +37,7 @@ type Node struct {
 	state   state
 	raftLog serviceLog // this node as its services see it
 	auth    *auth.Service
+	clock   *clustertime.Clock
 	incoming
 	peers    atomic.Pointer[map[cfs.NodeID]*peer]
 	roster   atomic.Pointer[control.Roster]
@@ -229,6 +231,9 @@ func (n *Node) status(brief bool) *wirepb.StatusReply {
 		MasterKey:    n.MasterKey().Bytes(),
 		AwaitedSeeds: n.awaitedSeeds(m),
 	}
+	if l.mine {
+		r.Time = n.timeStatus()
+	}
 	if ls := n.leading.Load(); ls != nil {
 		m, r.Gateways = ls.topology.WithUsage(m), ls.gateways.list(time.Now())
 		r.StalledVoters, r.SessionFaults, r.MetadataFull = n.otherVoters((*peerHealth).stalled), ls.sessions.faults(), n.metadataFull()
@@ -252,7 +257,7 @@ func (n *Node) status(brief bool) *wirepb.StatusReply {
 		if err := backups.AddStatus(v, r); err != nil || brief {
 			return err
 		}
-		if err := mutes.AddStatus(v, n.cfg.Clock.Now(), r); err != nil {
+		if err := mutes.AddStatus(v, n.clock.Now(), r); err != nil {
 			return err
 		}
 		space, err := fsm.MeasureSpace(v, m)

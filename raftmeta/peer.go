@@ -127,6 +127,7 @@ func (l *loop) flush(p *peer, late bool) {
 	}
 	p.frame.Addr, p.frame.Recoveries, p.frame.Encrypted = l.n.ownAddr(), l.n.recoveries, l.n.encrypted()
 	p.frame.DiskState = l.n.disk.State()
+	p.frame.ClockNs = l.n.clock.OwnNS()
 	if p.frame.Replicated = 0; l.mine {
 		p.frame.Replicated = l.n.indexes.replicated.Load()
 	}
@@ -258,13 +259,16 @@ func (n *Node) Receive(r *wire.Request) error {
 	if err := n.checkPlainReplica("raft message", req.Encrypted); err != nil {
 		return err
 	}
-	for _, b := range req.Messages {
+	for i, b := range req.Messages {
 		m := &pb.Message{}
 		if err := proto.Unmarshal(b, m); err != nil {
 			return cfs.E("raft message", cfs.BadRequest, err)
 		}
 		if err := n.checkMessage(m, r.Peer, false); err != nil {
 			return err
+		}
+		if i == 0 { // A new leader must have the clocks of its electors before their votes.
+			n.clock.Hear(r.Peer.NodeID, req.ClockNs)
 		}
 		n.noteAddr(r.Peer.NodeID, req.Addr, m.GetTerm())
 		select {

@@ -252,7 +252,7 @@ func (n *Node) propose(ctx context.Context, p *proposal, body []byte) (*cfs.Repl
 		n.metrics.proposals.WithLabelValues("overloaded").Inc()
 		return nil, cfs.Errorf("command", cfs.Overloaded, "%d commands are already queued", n.cfg.MaxProposals)
 	}
-	p.data = encodeEntry(entry{node: n.cfg.NodeID, token: p.token, stampNS: n.cfg.Clock.Now().UnixNano(), body: body})
+	p.data = encodeEntry(entry{node: n.cfg.NodeID, token: p.token, stampNS: n.clock.Now().UnixNano(), body: body})
 	select {
 	case n.loop.proposals <- p:
 	case <-n.done:

@@ -36,7 +36,11 @@ func (p *purge) run(ctx context.Context) (*wirepb.UseReply, error) {
 	if len(p.req.Files) > use.MaxPurged || p.req.AgeNs < 0 {
 		return nil, cfs.Errorf("purge", cfs.BadRequest, "want at most %d files and an age that is not negative", use.MaxPurged)
 	}
-	p.reply.BeforeNs = p.ls.cfg.Clock.Now().Add(-time.Duration(p.req.AgeNs)).Add(-use.Relatime).UnixNano()
+	now := p.ls.clock.Read()
+	if err := now.Distrust(); err != nil {
+		p.reply.Paused, p.reply.Refused = err.Error(), true
+	}
+	p.reply.BeforeNs = now.Time.Add(-time.Duration(p.req.AgeNs)).Add(-use.Relatime).UnixNano()
 	if len(p.req.Files) == 0 {
 		return &p.reply, p.collect(ctx)
 	}

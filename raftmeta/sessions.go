@@ -20,7 +20,7 @@ import (
 // loadSessions adds the sessions that were open at the start of the term.
 func (ls *leaderState) loadSessions(r fsm.Reader, open []fsm.Session) error {
 	var writers []cfs.SessionID
-	ls.use = usetrack.New(ls.host, ls.cfg.Clock.Now)
+	ls.use = usetrack.New(ls.host, ls.clock.Now)
 	for _, s := range open {
 		if !isService(s.Name) {
 			writers = append(writers, s.ID)

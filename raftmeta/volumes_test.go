@@ -156,11 +156,8 @@ func testSchedulesAcrossLeaders(t *testing.T) {
 	c.awaitSnapshots(dir, manual, day+"09-10-00Z", day+"10-00-00Z")
 	clock.set(15, 5) // Missed intervals are not made up.
 	c.awaitSnapshots(dir, manual, day+"10-00-00Z", day+"15-05-00Z")
-	clock.set(12, 0) // A clock that steps back does not stop the schedule.
-	c.awaitSnapshots(dir, manual, day+"12-00-00Z", day+"15-05-00Z")
-	hourly.Flags = 1
-	c.volumeOp(hourly)
-	c.awaitSnapshots(dir, manual, day+"12-00-00Z")
+	clock.set(12, 0) // A clock that steps back stops only the deletions, until a reset.
+	c.awaitSnapshots(dir, manual, day+"10-00-00Z", day+"12-00-00Z", day+"15-05-00Z")
 }
 
 func TestScheduleOfRemovedDirectory(t *testing.T) { inBubble(t, testScheduleOfRemovedDirectory) }

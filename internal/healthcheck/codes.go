@@ -62,6 +62,8 @@ const (
 	MixedVersions           Code = "mixed-versions"
 	UpgradeUnfinished       Code = "upgrade-unfinished"
 	ClockSkew               Code = "clock-skew"
+	ClocksDisagree          Code = "clocks-disagree"
+	StateAhead              Code = "state-ahead"
 	Maintenance             Code = "maintenance"
 	FaultInjection          Code = "fault-injection"
 	PathDown                Code = "path-down"

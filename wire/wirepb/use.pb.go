@@ -546,6 +546,7 @@ type UseReply struct {
 	Gaps          []*UseGap              `protobuf:"bytes,3,rep,name=gaps,proto3" json:"gaps,omitempty"`                           // the latest for each reason
 	Refused       bool                   `protobuf:"varint,4,opt,name=refused,proto3" json:"refused,omitempty"`                    // a reason was not accepted, so nothing was removed
 	Results       []*PurgeResult         `protobuf:"bytes,5,rep,name=results,proto3" json:"results,omitempty"`                     // for each file
+	Paused        string                 `protobuf:"bytes,6,opt,name=paused,proto3" json:"paused,omitempty"`                       // why the cluster's time is in doubt, which also sets refused
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -613,6 +614,13 @@ func (x *UseReply) GetResults() []*PurgeResult {
 		return x.Results
 	}
 	return nil
+}
+
+func (x *UseReply) GetPaused() string {
+	if x != nil {
+		return x.Paused
+	}
+	return ""
 }
 
 type PurgeResult struct {
@@ -837,13 +845,14 @@ const file_wire_wirepb_use_proto_rawDesc = "" +
 	"\x04name\x18\x03 \x01(\fR\x04name\x12\x10\n" +
 	"\x03ino\x18\x04 \x01(\x06R\x03ino\x12 \n" +
 	"\fown_ctime_ns\x18\x05 \x01(\x10R\n" +
-	"ownCtimeNs\"\xd8\x01\n" +
+	"ownCtimeNs\"\xf0\x01\n" +
 	"\bUseReply\x124\n" +
 	"\x06mounts\x18\x01 \x03(\v2\x1c.claudefs.wire.SnapshotMountR\x06mounts\x12\x1b\n" +
 	"\tbefore_ns\x18\x02 \x01(\x10R\bbeforeNs\x12)\n" +
 	"\x04gaps\x18\x03 \x03(\v2\x15.claudefs.wire.UseGapR\x04gaps\x12\x18\n" +
 	"\arefused\x18\x04 \x01(\bR\arefused\x124\n" +
-	"\aresults\x18\x05 \x03(\v2\x1a.claudefs.wire.PurgeResultR\aresults\"B\n" +
+	"\aresults\x18\x05 \x03(\v2\x1a.claudefs.wire.PurgeResultR\aresults\x12\x16\n" +
+	"\x06paused\x18\x06 \x01(\tR\x06paused\"B\n" +
 	"\vPurgeResult\x12\x18\n" +
 	"\aremoved\x18\x01 \x01(\bR\aremoved\x12\x19\n" +
 	"\bctime_ns\x18\x02 \x01(\x10R\actimeNs\"Q\n" +

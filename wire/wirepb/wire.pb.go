@@ -9274,6 +9274,7 @@ type StatusReply struct {
 	OverdueSnapshotCount uint32             `protobuf:"varint,55,opt,name=overdue_snapshot_count,json=overdueSnapshotCount,proto3" json:"overdue_snapshot_count,omitempty"`
 	MissingSchedules     [][]byte           `protobuf:"bytes,56,rep,name=missing_schedules,json=missingSchedules,proto3" json:"missing_schedules,omitempty"` // paths that had a schedule at the other site
 	RefusedPurges        []*PurgeRefusal    `protobuf:"bytes,70,rep,name=refused_purges,json=refusedPurges,proto3" json:"refused_purges,omitempty"`
+	Time                 *ClusterTime       `protobuf:"bytes,71,opt,name=time,proto3" json:"time,omitempty"` // absent from an older leader
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -9581,6 +9582,74 @@ func (x *StatusReply) GetRefusedPurges() []*PurgeRefusal {
 	return nil
 }
 
+func (x *StatusReply) GetTime() *ClusterTime {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+// ClusterTime is a clustertime.Reading.
+type ClusterTime struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	NowNs         int64                  `protobuf:"fixed64,1,opt,name=now_ns,json=nowNs,proto3" json:"now_ns,omitempty"`
+	Agreed        bool                   `protobuf:"varint,2,opt,name=agreed,proto3" json:"agreed,omitempty"`
+	StateLeadNs   int64                  `protobuf:"varint,3,opt,name=state_lead_ns,json=stateLeadNs,proto3" json:"state_lead_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClusterTime) Reset() {
+	*x = ClusterTime{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClusterTime) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClusterTime) ProtoMessage() {}
+
+func (x *ClusterTime) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClusterTime.ProtoReflect.Descriptor instead.
+func (*ClusterTime) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
+}
+
+func (x *ClusterTime) GetNowNs() int64 {
+	if x != nil {
+		return x.NowNs
+	}
+	return 0
+}
+
+func (x *ClusterTime) GetAgreed() bool {
+	if x != nil {
+		return x.Agreed
+	}
+	return false
+}
+
+func (x *ClusterTime) GetStateLeadNs() int64 {
+	if x != nil {
+		return x.StateLeadNs
+	}
+	return 0
+}
+
 // OverdueSnapshot is a snapshot that its schedule keeps only because it is mounted.
 type OverdueSnapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -9595,7 +9664,7 @@ type OverdueSnapshot struct {
 
 func (x *OverdueSnapshot) Reset() {
 	*x = OverdueSnapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9607,7 +9676,7 @@ func (x *OverdueSnapshot) String() string {
 func (*OverdueSnapshot) ProtoMessage() {}
 
 func (x *OverdueSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9620,7 +9689,7 @@ func (x *OverdueSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverdueSnapshot.ProtoReflect.Descriptor instead.
 func (*OverdueSnapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *OverdueSnapshot) GetPath() []byte {
@@ -9670,7 +9739,7 @@ type WriteSpace struct {
 
 func (x *WriteSpace) Reset() {
 	*x = WriteSpace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9682,7 +9751,7 @@ func (x *WriteSpace) String() string {
 func (*WriteSpace) ProtoMessage() {}
 
 func (x *WriteSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9695,7 +9764,7 @@ func (x *WriteSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteSpace.ProtoReflect.Descriptor instead.
 func (*WriteSpace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *WriteSpace) GetFull() bool {
@@ -9730,7 +9799,7 @@ type SpaceRefusal struct {
 
 func (x *SpaceRefusal) Reset() {
 	*x = SpaceRefusal{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9742,7 +9811,7 @@ func (x *SpaceRefusal) String() string {
 func (*SpaceRefusal) ProtoMessage() {}
 
 func (x *SpaceRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9755,7 +9824,7 @@ func (x *SpaceRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRefusal.ProtoReflect.Descriptor instead.
 func (*SpaceRefusal) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *SpaceRefusal) GetAgeMs() uint64 {
@@ -9783,7 +9852,7 @@ type FileBackup struct {
 
 func (x *FileBackup) Reset() {
 	*x = FileBackup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9795,7 +9864,7 @@ func (x *FileBackup) String() string {
 func (*FileBackup) ProtoMessage() {}
 
 func (x *FileBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9808,7 +9877,7 @@ func (x *FileBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileBackup.ProtoReflect.Descriptor instead.
 func (*FileBackup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *FileBackup) GetCreatedNs() int64 {
@@ -9854,7 +9923,7 @@ type Admin struct {
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9866,7 +9935,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9879,7 +9948,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -10027,7 +10096,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10039,7 +10108,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10052,7 +10121,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -10098,7 +10167,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10110,7 +10179,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10123,7 +10192,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -10182,7 +10251,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10194,7 +10263,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10207,7 +10276,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *OpStats) GetName() string {
@@ -10255,7 +10324,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10267,7 +10336,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10280,7 +10349,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -10310,7 +10379,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10322,7 +10391,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10335,7 +10404,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -10376,7 +10445,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10388,7 +10457,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10401,7 +10470,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -10421,7 +10490,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10433,7 +10502,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10446,7 +10515,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -10480,7 +10549,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10492,7 +10561,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10505,7 +10574,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -10578,7 +10647,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10590,7 +10659,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10603,7 +10672,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *OpStage) GetName() string {
@@ -10669,7 +10738,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10681,7 +10750,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10694,7 +10763,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -10845,7 +10914,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10857,7 +10926,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10870,7 +10939,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *HostReport) GetVolatileStorage() []byte {
@@ -10925,7 +10994,7 @@ type RoundTrip struct {
 
 func (x *RoundTrip) Reset() {
 	*x = RoundTrip{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10937,7 +11006,7 @@ func (x *RoundTrip) String() string {
 func (*RoundTrip) ProtoMessage() {}
 
 func (x *RoundTrip) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10950,7 +11019,7 @@ func (x *RoundTrip) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoundTrip.ProtoReflect.Descriptor instead.
 func (*RoundTrip) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *RoundTrip) GetNode() uint32 {
@@ -10980,7 +11049,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10992,7 +11061,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11005,7 +11074,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -11069,7 +11138,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11081,7 +11150,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11094,7 +11163,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -11284,7 +11353,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11296,7 +11365,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11309,7 +11378,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -11345,7 +11414,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11357,7 +11426,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11370,7 +11439,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Check) GetId() uint64 {
@@ -11397,7 +11466,7 @@ type Restripe struct {
 
 func (x *Restripe) Reset() {
 	*x = Restripe{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11409,7 +11478,7 @@ func (x *Restripe) String() string {
 func (*Restripe) ProtoMessage() {}
 
 func (x *Restripe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11422,7 +11491,7 @@ func (x *Restripe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restripe.ProtoReflect.Descriptor instead.
 func (*Restripe) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Restripe) GetWindow() *Window {
@@ -11441,7 +11510,7 @@ type RestripeReply struct {
 
 func (x *RestripeReply) Reset() {
 	*x = RestripeReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11453,7 +11522,7 @@ func (x *RestripeReply) String() string {
 func (*RestripeReply) ProtoMessage() {}
 
 func (x *RestripeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11466,7 +11535,7 @@ func (x *RestripeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestripeReply.ProtoReflect.Descriptor instead.
 func (*RestripeReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *RestripeReply) GetRewritten() bool {
@@ -11492,7 +11561,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11504,7 +11573,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11517,7 +11586,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -11580,14 +11649,15 @@ type Raft struct {
 	Replicated uint64 `protobuf:"varint,5,opt,name=replicated,proto3" json:"replicated,omitempty"`
 	DiskState  uint32 `protobuf:"varint,6,opt,name=disk_state,json=diskState,proto3" json:"disk_state,omitempty"` // of the sender: 0 has room, 1 is using its reserve, 2 takes no entries
 	// From a leader: a member is receiving a snapshot or the retained log.
-	CatchingUp    bool `protobuf:"varint,7,opt,name=catching_up,json=catchingUp,proto3" json:"catching_up,omitempty"`
+	CatchingUp    bool  `protobuf:"varint,7,opt,name=catching_up,json=catchingUp,proto3" json:"catching_up,omitempty"`
+	ClockNs       int64 `protobuf:"fixed64,15,opt,name=clock_ns,json=clockNs,proto3" json:"clock_ns,omitempty"` // the sender's wall clock; 0 from an older release
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11599,7 +11669,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11612,7 +11682,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -11664,6 +11734,13 @@ func (x *Raft) GetCatchingUp() bool {
 	return false
 }
 
+func (x *Raft) GetClockNs() int64 {
+	if x != nil {
+		return x.ClockNs
+	}
+	return 0
+}
+
 // Snapshot is one piece of a state being sent to a voter; pairs of key and
 // value are in the payload, each a 4-byte little-endian length and the bytes.
 type Snapshot struct {
@@ -11682,7 +11759,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11694,7 +11771,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11707,7 +11784,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -11777,7 +11854,7 @@ type SnapshotReply struct {
 
 func (x *SnapshotReply) Reset() {
 	*x = SnapshotReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11789,7 +11866,7 @@ func (x *SnapshotReply) String() string {
 func (*SnapshotReply) ProtoMessage() {}
 
 func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11802,7 +11879,7 @@ func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReply.ProtoReflect.Descriptor instead.
 func (*SnapshotReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *SnapshotReply) GetWindow() uint32 {
@@ -11823,7 +11900,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11835,7 +11912,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11848,7 +11925,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -11886,7 +11963,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11898,7 +11975,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11911,7 +11988,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -11965,7 +12042,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11977,7 +12054,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11990,7 +12067,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -12051,7 +12128,7 @@ type ShardRange struct {
 
 func (x *ShardRange) Reset() {
 	*x = ShardRange{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12063,7 +12140,7 @@ func (x *ShardRange) String() string {
 func (*ShardRange) ProtoMessage() {}
 
 func (x *ShardRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12076,7 +12153,7 @@ func (x *ShardRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRange.ProtoReflect.Descriptor instead.
 func (*ShardRange) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{131}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ShardRange) GetDevice() uint32 {
@@ -12140,7 +12217,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12152,7 +12229,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12165,7 +12242,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{132}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -12192,7 +12269,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12204,7 +12281,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12217,7 +12294,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{133}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -12245,7 +12322,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12257,7 +12334,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12270,7 +12347,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{134}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -12306,7 +12383,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12318,7 +12395,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12331,7 +12408,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{135}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -12372,7 +12449,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[136]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12384,7 +12461,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[136]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12397,7 +12474,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{136}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -12429,7 +12506,7 @@ type SessionFault struct {
 
 func (x *SessionFault) Reset() {
 	*x = SessionFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[137]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12441,7 +12518,7 @@ func (x *SessionFault) String() string {
 func (*SessionFault) ProtoMessage() {}
 
 func (x *SessionFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[137]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12454,7 +12531,7 @@ func (x *SessionFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
 func (*SessionFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{137}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *SessionFault) GetSession() uint64 {
@@ -12510,7 +12587,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[138]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12522,7 +12599,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[138]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12535,7 +12612,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{138}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *FetchState) GetPiece() uint64 {
@@ -12564,7 +12641,7 @@ type ScheduleFailure struct {
 
 func (x *ScheduleFailure) Reset() {
 	*x = ScheduleFailure{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[139]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12576,7 +12653,7 @@ func (x *ScheduleFailure) String() string {
 func (*ScheduleFailure) ProtoMessage() {}
 
 func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[139]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12589,7 +12666,7 @@ func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
 func (*ScheduleFailure) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{139}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *ScheduleFailure) GetPath() []byte {
@@ -12625,7 +12702,7 @@ type Mute struct {
 
 func (x *Mute) Reset() {
 	*x = Mute{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[140]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12637,7 +12714,7 @@ func (x *Mute) String() string {
 func (*Mute) ProtoMessage() {}
 
 func (x *Mute) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[140]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12650,7 +12727,7 @@ func (x *Mute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mute.ProtoReflect.Descriptor instead.
 func (*Mute) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{140}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *Mute) GetCode() string {
@@ -13573,7 +13650,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05users\x18\x02 \x03(\rR\x05users\x12\x16\n" +
 	"\x06claims\x18\x03 \x03(\x06R\x06claims\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05brief\x18\x01 \x01(\bR\x05brief\"\xe3\r\n" +
+	"\x05brief\x18\x01 \x01(\bR\x05brief\"\x93\x0e\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -13621,7 +13698,12 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x11overdue_snapshots\x186 \x03(\v2\x1e.claudefs.wire.OverdueSnapshotR\x10overdueSnapshots\x124\n" +
 	"\x16overdue_snapshot_count\x187 \x01(\rR\x14overdueSnapshotCount\x12+\n" +
 	"\x11missing_schedules\x188 \x03(\fR\x10missingSchedules\x12B\n" +
-	"\x0erefused_purges\x18F \x03(\v2\x1b.claudefs.wire.PurgeRefusalR\rrefusedPurges\"\x84\x01\n" +
+	"\x0erefused_purges\x18F \x03(\v2\x1b.claudefs.wire.PurgeRefusalR\rrefusedPurges\x12.\n" +
+	"\x04time\x18G \x01(\v2\x1a.claudefs.wire.ClusterTimeR\x04time\"`\n" +
+	"\vClusterTime\x12\x15\n" +
+	"\x06now_ns\x18\x01 \x01(\x10R\x05nowNs\x12\x16\n" +
+	"\x06agreed\x18\x02 \x01(\bR\x06agreed\x12\"\n" +
+	"\rstate_lead_ns\x18\x03 \x01(\x03R\vstateLeadNs\"\x84\x01\n" +
 	"\x0fOverdueSnapshot\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x16\n" +
@@ -13803,7 +13885,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\astripes\x18\x04 \x01(\x04R\astripes\x12\x16\n" +
 	"\x06faults\x18\x05 \x01(\x04R\x06faults\x12\x1a\n" +
 	"\bexamples\x18\x06 \x03(\tR\bexamples\x12\x18\n" +
-	"\arunning\x18\a \x01(\bR\arunning\"\xd4\x01\n" +
+	"\arunning\x18\a \x01(\bR\arunning\"\xef\x01\n" +
 	"\x04Raft\x12\x1a\n" +
 	"\bmessages\x18\x01 \x03(\fR\bmessages\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1e\n" +
@@ -13817,7 +13899,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"disk_state\x18\x06 \x01(\rR\tdiskState\x12\x1f\n" +
 	"\vcatching_up\x18\a \x01(\bR\n" +
-	"catchingUp\"\xca\x01\n" +
+	"catchingUp\x12\x19\n" +
+	"\bclock_ns\x18\x0f \x01(\x10R\aclockNs\"\xca\x01\n" +
 	"\bSnapshot\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
@@ -13910,7 +13993,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 141)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 142)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),      // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),          // 1: claudefs.wire.Backup.Action
@@ -14016,51 +14099,52 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*Breaks)(nil),              // 101: claudefs.wire.Breaks
 	(*StatusRequest)(nil),       // 102: claudefs.wire.StatusRequest
 	(*StatusReply)(nil),         // 103: claudefs.wire.StatusReply
-	(*OverdueSnapshot)(nil),     // 104: claudefs.wire.OverdueSnapshot
-	(*WriteSpace)(nil),          // 105: claudefs.wire.WriteSpace
-	(*SpaceRefusal)(nil),        // 106: claudefs.wire.SpaceRefusal
-	(*FileBackup)(nil),          // 107: claudefs.wire.FileBackup
-	(*Admin)(nil),               // 108: claudefs.wire.Admin
-	(*AdminReply)(nil),          // 109: claudefs.wire.AdminReply
-	(*TopReply)(nil),            // 110: claudefs.wire.TopReply
-	(*OpStats)(nil),             // 111: claudefs.wire.OpStats
-	(*HotDir)(nil),              // 112: claudefs.wire.HotDir
-	(*Trace)(nil),               // 113: claudefs.wire.Trace
-	(*Slow)(nil),                // 114: claudefs.wire.Slow
-	(*SlowOp)(nil),              // 115: claudefs.wire.SlowOp
-	(*OpRecord)(nil),            // 116: claudefs.wire.OpRecord
-	(*OpStage)(nil),             // 117: claudefs.wire.OpStage
-	(*InspectReply)(nil),        // 118: claudefs.wire.InspectReply
-	(*HostReport)(nil),          // 119: claudefs.wire.HostReport
-	(*RoundTrip)(nil),           // 120: claudefs.wire.RoundTrip
-	(*FailedDevice)(nil),        // 121: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),          // 122: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),         // 123: claudefs.wire.ReportShard
-	(*Check)(nil),               // 124: claudefs.wire.Check
-	(*Restripe)(nil),            // 125: claudefs.wire.Restripe
-	(*RestripeReply)(nil),       // 126: claudefs.wire.RestripeReply
-	(*CheckReply)(nil),          // 127: claudefs.wire.CheckReply
-	(*Raft)(nil),                // 128: claudefs.wire.Raft
-	(*Snapshot)(nil),            // 129: claudefs.wire.Snapshot
-	(*SnapshotReply)(nil),       // 130: claudefs.wire.SnapshotReply
-	(*ShardKey)(nil),            // 131: claudefs.wire.ShardKey
-	(*PutShard)(nil),            // 132: claudefs.wire.PutShard
-	(*GetShard)(nil),            // 133: claudefs.wire.GetShard
-	(*ShardRange)(nil),          // 134: claudefs.wire.ShardRange
-	(*GetShardReply)(nil),       // 135: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),        // 136: claudefs.wire.DeleteShards
-	(*ListShards)(nil),          // 137: claudefs.wire.ListShards
-	(*ShardInfo)(nil),           // 138: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil),     // 139: claudefs.wire.ListShardsReply
-	(*SessionFault)(nil),        // 140: claudefs.wire.SessionFault
-	(*FetchState)(nil),          // 141: claudefs.wire.FetchState
-	(*ScheduleFailure)(nil),     // 142: claudefs.wire.ScheduleFailure
-	(*Mute)(nil),                // 143: claudefs.wire.Mute
-	(*Activity)(nil),            // 144: claudefs.wire.Activity
-	(*UseReport)(nil),           // 145: claudefs.wire.UseReport
-	(*Outage)(nil),              // 146: claudefs.wire.Outage
-	(*PurgeRefusal)(nil),        // 147: claudefs.wire.PurgeRefusal
-	(*Part)(nil),                // 148: claudefs.wire.Part
+	(*ClusterTime)(nil),         // 104: claudefs.wire.ClusterTime
+	(*OverdueSnapshot)(nil),     // 105: claudefs.wire.OverdueSnapshot
+	(*WriteSpace)(nil),          // 106: claudefs.wire.WriteSpace
+	(*SpaceRefusal)(nil),        // 107: claudefs.wire.SpaceRefusal
+	(*FileBackup)(nil),          // 108: claudefs.wire.FileBackup
+	(*Admin)(nil),               // 109: claudefs.wire.Admin
+	(*AdminReply)(nil),          // 110: claudefs.wire.AdminReply
+	(*TopReply)(nil),            // 111: claudefs.wire.TopReply
+	(*OpStats)(nil),             // 112: claudefs.wire.OpStats
+	(*HotDir)(nil),              // 113: claudefs.wire.HotDir
+	(*Trace)(nil),               // 114: claudefs.wire.Trace
+	(*Slow)(nil),                // 115: claudefs.wire.Slow
+	(*SlowOp)(nil),              // 116: claudefs.wire.SlowOp
+	(*OpRecord)(nil),            // 117: claudefs.wire.OpRecord
+	(*OpStage)(nil),             // 118: claudefs.wire.OpStage
+	(*InspectReply)(nil),        // 119: claudefs.wire.InspectReply
+	(*HostReport)(nil),          // 120: claudefs.wire.HostReport
+	(*RoundTrip)(nil),           // 121: claudefs.wire.RoundTrip
+	(*FailedDevice)(nil),        // 122: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),          // 123: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),         // 124: claudefs.wire.ReportShard
+	(*Check)(nil),               // 125: claudefs.wire.Check
+	(*Restripe)(nil),            // 126: claudefs.wire.Restripe
+	(*RestripeReply)(nil),       // 127: claudefs.wire.RestripeReply
+	(*CheckReply)(nil),          // 128: claudefs.wire.CheckReply
+	(*Raft)(nil),                // 129: claudefs.wire.Raft
+	(*Snapshot)(nil),            // 130: claudefs.wire.Snapshot
+	(*SnapshotReply)(nil),       // 131: claudefs.wire.SnapshotReply
+	(*ShardKey)(nil),            // 132: claudefs.wire.ShardKey
+	(*PutShard)(nil),            // 133: claudefs.wire.PutShard
+	(*GetShard)(nil),            // 134: claudefs.wire.GetShard
+	(*ShardRange)(nil),          // 135: claudefs.wire.ShardRange
+	(*GetShardReply)(nil),       // 136: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),        // 137: claudefs.wire.DeleteShards
+	(*ListShards)(nil),          // 138: claudefs.wire.ListShards
+	(*ShardInfo)(nil),           // 139: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil),     // 140: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),        // 141: claudefs.wire.SessionFault
+	(*FetchState)(nil),          // 142: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil),     // 143: claudefs.wire.ScheduleFailure
+	(*Mute)(nil),                // 144: claudefs.wire.Mute
+	(*Activity)(nil),            // 145: claudefs.wire.Activity
+	(*UseReport)(nil),           // 146: claudefs.wire.UseReport
+	(*Outage)(nil),              // 147: claudefs.wire.Outage
+	(*PurgeRefusal)(nil),        // 148: claudefs.wire.PurgeRefusal
+	(*Part)(nil),                // 149: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	4,   // 0: claudefs.wire.Hello.route:type_name -> claudefs.wire.Route
@@ -14169,12 +14253,12 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	79,  // 103: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
 	92,  // 104: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
 	57,  // 105: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	144, // 106: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	145, // 106: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
 	99,  // 107: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
 	98,  // 108: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
 	100, // 109: claudefs.wire.Heartbeat.mapped_files:type_name -> claudefs.wire.MappedFile
 	78,  // 110: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
-	145, // 111: claudefs.wire.Heartbeat.use:type_name -> claudefs.wire.UseReport
+	146, // 111: claudefs.wire.Heartbeat.use:type_name -> claudefs.wire.UseReport
 	6,   // 112: claudefs.wire.Heartbeat.failed_paths:type_name -> claudefs.wire.FailedPath
 	79,  // 113: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
 	0,   // 114: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
@@ -14195,53 +14279,54 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	26,  // 129: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
 	23,  // 130: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
 	79,  // 131: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	107, // 132: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	143, // 133: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
+	108, // 132: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
+	144, // 133: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
 	69,  // 134: claudefs.wire.StatusReply.awaited_seeds:type_name -> claudefs.wire.Node
-	140, // 135: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	141, // 135: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
 	98,  // 136: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
 	100, // 137: claudefs.wire.StatusReply.mapped_files:type_name -> claudefs.wire.MappedFile
-	146, // 138: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	147, // 138: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
 	18,  // 139: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
-	142, // 140: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	143, // 140: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
 	64,  // 141: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
 	63,  // 142: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
-	105, // 143: claudefs.wire.StatusReply.write_space:type_name -> claudefs.wire.WriteSpace
-	104, // 144: claudefs.wire.StatusReply.overdue_snapshots:type_name -> claudefs.wire.OverdueSnapshot
-	147, // 145: claudefs.wire.StatusReply.refused_purges:type_name -> claudefs.wire.PurgeRefusal
-	106, // 146: claudefs.wire.WriteSpace.refusal:type_name -> claudefs.wire.SpaceRefusal
-	59,  // 147: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
-	57,  // 148: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
-	111, // 149: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	112, // 150: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	111, // 151: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	115, // 152: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	116, // 153: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	117, // 154: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	122, // 155: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	96,  // 156: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	121, // 157: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	148, // 158: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	119, // 159: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
-	6,   // 160: claudefs.wire.InspectReply.failed_paths:type_name -> claudefs.wire.FailedPath
-	120, // 161: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
-	138, // 162: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
-	131, // 163: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	22,  // 164: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	131, // 165: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	131, // 166: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	134, // 167: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
-	131, // 168: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	131, // 169: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	131, // 170: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	138, // 171: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	6,   // 172: claudefs.wire.SessionFault.failed_paths:type_name -> claudefs.wire.FailedPath
-	95,  // 173: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	174, // [174:174] is the sub-list for method output_type
-	174, // [174:174] is the sub-list for method input_type
-	174, // [174:174] is the sub-list for extension type_name
-	174, // [174:174] is the sub-list for extension extendee
-	0,   // [0:174] is the sub-list for field type_name
+	106, // 143: claudefs.wire.StatusReply.write_space:type_name -> claudefs.wire.WriteSpace
+	105, // 144: claudefs.wire.StatusReply.overdue_snapshots:type_name -> claudefs.wire.OverdueSnapshot
+	148, // 145: claudefs.wire.StatusReply.refused_purges:type_name -> claudefs.wire.PurgeRefusal
+	104, // 146: claudefs.wire.StatusReply.time:type_name -> claudefs.wire.ClusterTime
+	107, // 147: claudefs.wire.WriteSpace.refusal:type_name -> claudefs.wire.SpaceRefusal
+	59,  // 148: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	57,  // 149: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	112, // 150: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	113, // 151: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	112, // 152: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	116, // 153: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	117, // 154: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	118, // 155: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	123, // 156: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	96,  // 157: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	122, // 158: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	149, // 159: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	120, // 160: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
+	6,   // 161: claudefs.wire.InspectReply.failed_paths:type_name -> claudefs.wire.FailedPath
+	121, // 162: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
+	139, // 163: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
+	132, // 164: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	22,  // 165: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	132, // 166: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	132, // 167: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	135, // 168: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
+	132, // 169: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	132, // 170: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	132, // 171: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	139, // 172: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	6,   // 173: claudefs.wire.SessionFault.failed_paths:type_name -> claudefs.wire.FailedPath
+	95,  // 174: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	175, // [175:175] is the sub-list for method output_type
+	175, // [175:175] is the sub-list for method input_type
+	175, // [175:175] is the sub-list for extension type_name
+	175, // [175:175] is the sub-list for extension extendee
+	0,   // [0:175] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -14259,7 +14344,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   141,
+			NumMessages:   142,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

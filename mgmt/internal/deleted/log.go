@@ -37,6 +37,9 @@ type Config struct {
 	Dir      string
 	MaxBytes int64
 	Logger   *slog.Logger
+	// TrustedTime returns the cluster's time. No record expires while it fails. The default is the
+	// local clock.
+	TrustedTime func() (time.Time, error)
 }
 
 // Log is the records in a directory. It implements index.Recorder, whose methods one goroutine
@@ -46,11 +49,16 @@ type Log struct {
 
 	mu sync.Mutex // held to change m, and to read it on other goroutines
 	m  manifest
+
+	expiry expiry
 }
 
 // New returns a Log, which must be loaded before it is used.
 func New(cfg Config) *Log {
 	cfg.MaxBytes, cfg.Logger = cmp.Or(cfg.MaxBytes, DefaultMaxBytes), cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	if cfg.TrustedTime == nil {
+		cfg.TrustedTime = func() (time.Time, error) { return time.Now(), nil }
+	}
 	return &Log{cfg: cfg}
 }
 
@@ -132,7 +140,7 @@ func (l *Log) dropDamaged(m *manifest, first int, check func(parquetfile.File, s
 // commit makes m durable and current, and removes the files that it no longer lists.
 func (l *Log) commit(m manifest) error {
 	m.Version = manifestVersion
-	m.trim(time.Now().Add(-Retention), l.cfg.MaxBytes)
+	m.trim(l.expiredBefore(&m), l.cfg.MaxBytes)
 	text, err := json.Marshal(m)
 	if err == nil {
 		err = os.MkdirAll(l.cfg.Dir, 0o700) // Somebody may have deleted it to free space.
@@ -183,7 +191,7 @@ func (l *Log) Record(from, next uint64, changes []cfs.Change, complete time.Time
 	if m.Next = max(m.Next, next); !complete.IsZero() {
 		m.Complete = complete.UTC()
 	}
-	expired := len(m.Segments) > 0 && time.Since(m.Segments[0].Last) > Retention
+	expired := len(m.Segments) > 0 && m.Segments[0].Last.Before(l.expiredBefore(&m))
 	if m.Next == l.m.Next && !expired { // An idle server does not write.
 		l.mu.Lock()
 		defer l.mu.Unlock()

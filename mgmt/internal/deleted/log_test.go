@@ -205,3 +205,22 @@ func TestTreeReachesBackBeyondTheAgeUpToAPause(t *testing.T) {
 		t.Errorf("got the tree %+v after %d older files, want it to begin at %d", rows[0].tree, v.older, first)
 	}
 }
+
+func TestRecordsExpireOnlyByTheClustersTime(t *testing.T) {
+	for name, c := range map[string]struct {
+		now      time.Time
+		err      error
+		segments int
+	}{
+		"right":                 {now: time.Now()},
+		"in doubt":              {now: time.Now(), err: cfs.Busy, segments: 1},
+		"this machine is ahead": {now: time.Now().Add(-Retention), segments: 1},
+	} {
+		f := newFixture(t, 0)
+		f.cfg.TrustedTime = func() (time.Time, error) { return c.now, c.err }
+		f.remove(Retention+time.Hour, "/a", "old")
+		if len(f.m.Segments) != c.segments {
+			t.Errorf("%s: %d segments remain, want %d", name, len(f.m.Segments), c.segments)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -50,7 +51,7 @@ func (s *Service) ServeEnrol(ctx context.Context, r *wire.Request) (wire.Respons
 	if err != nil {
 		return wire.Response{}, err
 	}
-	cert, err := pki.Sign(ca, pki.Request{Who: principal, Name: m.Name, PublicKey: m.PublicKey, Lifetime: s.cfg.CertLifetime, Token: tokenOf(&m, status.Holder)}, s.cfg.Now())
+	cert, err := pki.Sign(ca, pki.Request{Who: principal, Name: m.Name, PublicKey: m.PublicKey, Lifetime: s.cfg.CertLifetime, Token: tokenOf(&m, status.Holder)}, s.cfg.Time().Time)
 	if err != nil {
 		return wire.Response{}, err
 	}
@@ -78,6 +79,8 @@ func tokenOf(m *wirepb.Enrol, holder *cfs.Enrolled) string {
 func (s *Service) checkRenewal(p *wire.Peer, key string) (cfs.Principal, error) {
 	const op = "enrol"
 	switch {
+	case s.wouldShorten(p):
+		return cfs.Principal{}, cfs.Errorf(op, cfs.Unavailable, "the cluster's clocks may be behind, so the present certificate stays")
 	case p.Key == "":
 		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "the cluster has already formed, so a machine without a certificate needs a token from \"cfs admin token create\"")
 	case p.Key != key:
@@ -117,7 +120,7 @@ func (s *Service) useToken(ctx context.Context, ca *cfs.CA, p *wire.Peer, m *wir
 		}
 	}
 	// A trial signature detects an unusable key before the token is consumed.
-	if _, err := pki.Sign(ca, pki.Request{Who: principal, Name: m.Name, PublicKey: m.PublicKey}, s.cfg.Now()); err != nil {
+	if _, err := pki.Sign(ca, pki.Request{Who: principal, Name: m.Name, PublicKey: m.PublicKey}, s.cfg.Time().Time); err != nil {
 		return cfs.Principal{}, err
 	}
 	reply, err := s.log.Propose(ctx, cfs.Op{Kind: cfs.OpUseToken, Token: cfs.Token{ID: t.ID, Hash: t.Hash()},
@@ -146,4 +149,11 @@ func (s *Service) checkNodeID(id uint32) (cfs.NodeID, error) {
 		return 0, cfs.Errorf(op, cfs.Conflict, "node %d already exists and is %s: choose another ID, or stop that server first", id, known.State)
 	}
 	return cfs.NodeID(id), nil
+}
+
+// wouldShorten reports whether a renewal could replace a good certificate with one that is already
+// expired, because the time is in doubt.
+func (s *Service) wouldShorten(p *wire.Peer) bool {
+	now := s.cfg.Time()
+	return now.Distrust() != nil && now.Time.Add(cmp.Or(s.cfg.CertLifetime, pki.DefaultLifetime)).Unix() < p.Expires
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/clustertime"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/control/controltest"
@@ -18,7 +19,7 @@ import (
 
 func TestEnrolment(t *testing.T) {
 	log := controltest.New(t)
-	s := New(log, Config{ClusterID: "test", Now: time.Now, Logger: slog.New(slog.DiscardHandler)})
+	s := New(log, Config{ClusterID: "test", Time: clustertime.New(time.Now).Read, Logger: slog.New(slog.DiscardHandler)})
 	ca, err := pki.NewAuthority(s.cfg.ClusterID, time.Now())
 	if err != nil {
 		t.Fatal(err)
@@ -103,4 +104,18 @@ func TestEnrolment(t *testing.T) {
 	late := tokenOf(cfs.RoleClient)
 	want("a token for the revoked key", enrol(&wire.Peer{}, &wirepb.Enrol{Token: late, PublicKey: key}), cfs.Denied, "revoked")
 	want("the token for another key", enrol(&wire.Peer{}, &wirepb.Enrol{Token: late, PublicKey: other}), cfs.KindOK, "")
+}
+
+func TestNoTokenIsBornExpired(t *testing.T) {
+	log, clock := controltest.New(t), clustertime.New(time.Now)
+	s := New(log, Config{ClusterID: "test", Time: clock.Read, Logger: slog.New(slog.DiscardHandler)})
+	ca, err := pki.NewAuthority(s.cfg.ClusterID, time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	log.MustCommit(cfs.Op{Kind: cfs.OpSetCA, CA: ca})
+	clock.SetState(time.Now().Add(8 * time.Hour).UnixNano())
+	if _, err := s.CreateToken(t.Context(), &wirepb.Admin{Role: uint32(cfs.RoleClient)}); cfs.KindOf(err) != cfs.Busy {
+		t.Errorf("got %v, want a refusal", err)
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/clustertime"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 )
@@ -15,7 +16,7 @@ import (
 type Config struct {
 	ClusterID    string
 	CertLifetime time.Duration // zero means pki.DefaultLifetime
-	Now          func() time.Time
+	Time         func() clustertime.Reading
 	Logger       *slog.Logger
 }
 

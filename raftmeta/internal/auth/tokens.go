@@ -53,7 +53,12 @@ func (s *Service) CreateToken(ctx context.Context, m *wirepb.Admin) (*wirepb.Adm
 	case ca.Off:
 		return nil, cfs.Errorf("", cfs.Unsupported, "the cluster was created with --tls off and needs no tokens")
 	}
-	expires := s.cfg.Now().Add(ttl)
+	now := s.cfg.Time()
+	if now.StateIsAhead() && ttl <= now.StateLead {
+		return nil, cfs.Errorf("", cfs.Busy, `the token would be expired at once, because the cluster's state is %v ahead of its clocks: see "cfs admin status"`,
+			now.StateLead.Round(time.Second))
+	}
+	expires := now.Time.Add(ttl)
 	t, stored, err := pki.NewTokenFor(ca, role, cfs.GrantID(m.Grant.GetId()), expires)
 	if err != nil {
 		return nil, err

@@ -130,7 +130,7 @@ func (t *Tracker) note(reason use.Reason, dir cfs.Ino, client string) {
 		key = gapKey{reason.AtRoot(), cfs.RootIno}
 		at, known = t.stored[key]
 	}
-	if !known || t.now().Sub(at) >= use.RefreshEvery/2 {
+	if !known || t.now().Sub(at).Abs() >= use.RefreshEvery/2 {
 		t.pending[key] = client
 	}
 }
@@ -170,7 +170,7 @@ func (t *Tracker) nextPending(now time.Time) (_ gapKey, client string, ok bool) 
 	if len(t.pending) == 0 {
 		return gapKey{}, "", false
 	}
-	maps.DeleteFunc(t.stored, func(_ gapKey, at time.Time) bool { return now.Sub(at) >= use.RefreshEvery/2 })
+	maps.DeleteFunc(t.stored, func(_ gapKey, at time.Time) bool { return now.Sub(at).Abs() >= use.RefreshEvery/2 })
 	key := slices.MinFunc(slices.Collect(maps.Keys(t.pending)), compareKeys)
 	return key, t.pending[key], true
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/clustertime"
 	"github.com/claudefs/claudefs/internal/ops"
 )
 
@@ -47,6 +48,10 @@ func (s *Service) deleteExpired(ctx context.Context, sched cfs.Schedule, r *rota
 }
 
 func (s *Service) expire(ctx context.Context, sched cfs.Schedule, t cfs.Snapshot, r *rotation) error {
+	// Each deletion asks again, because a clock may have been set since the run began.
+	if now := s.cfg.Time(); now.Distrust() != nil || now.Time.Before(r.now.Add(-clustertime.Tolerance)) {
+		return nil
+	}
 	canMark := s.log.Map().Level >= cfs.LevelContainment
 	since := r.now
 	if t.OverdueNS != 0 {
@@ -55,7 +60,7 @@ func (s *Service) expire(ctx context.Context, sched cfs.Schedule, t cfs.Snapshot
 		since = time.Unix(0, t.CreatedNS).Add(min(sched.Every, cfs.MaxSnapshotInterval/time.Duration(sched.Keep)) * time.Duration(sched.Keep))
 	}
 	until := since.Add(cmp.Or(sched.MountedLimit, cfs.DefaultMountedLimit))
-	// Each deletion asks again, because the earlier ones may have taken long.
+	// The earlier deletions may have taken long.
 	mounts := s.cfg.Mounts()
 	clients := mounts.Clients[t.Root.SnapshotSlot()]
 	switch {

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/clustertime"
 	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
@@ -29,7 +31,7 @@ const (
 func (s *Service) Run(ctx context.Context) {
 	tick := time.NewTicker(s.cfg.PollInterval)
 	defer tick.Stop()
-	var last, next time.Time // by Config.Now, which may step back
+	var last, next time.Time // by Config.Time, which may step back
 	var conversions conversionWatch
 	for {
 		select {
@@ -43,7 +45,7 @@ func (s *Service) Run(ctx context.Context) {
 		if err := conversions.poll(ctx, s); err != nil && ctx.Err() == nil {
 			s.cfg.Logger.Warn("cannot notify sessions of a converted volume", "err", err)
 		}
-		now := s.cfg.Now().Round(0)
+		now := s.cfg.Time().Time.Round(0)
 		if !s.schedulesChanged.Swap(false) && now.Before(next) && !now.Before(last) {
 			continue
 		}
@@ -151,11 +153,30 @@ func (l *snapshotListing) upToDate(sched cfs.Schedule, now time.Time) bool {
 	return len(taken) <= int(sched.Keep) && !marked && hasCurrent(sched, taken, now)
 }
 
-// hasCurrent reports whether one of a schedule's snapshots is from the current interval.
+// hasCurrent reports whether one of a schedule's snapshots, given in the order of their creation,
+// is from the current interval. A snapshot does not count if a later one is dated well before it,
+// so a clock that was ahead leaves no interval without a snapshot.
 func hasCurrent(sched cfs.Schedule, taken []cfs.Snapshot, now time.Time) bool {
-	return slices.ContainsFunc(taken, func(t cfs.Snapshot) bool {
-		return time.Unix(0, t.CreatedNS).Truncate(sched.Every).Equal(now.Truncate(sched.Every))
-	})
+	var earliest time.Time // of the later snapshots
+	for _, t := range slices.Backward(taken) {
+		at := scheduledAt(&t)
+		if earliest.IsZero() || at.Before(earliest) {
+			earliest = at
+		}
+		if at.Sub(earliest) <= clustertime.Tolerance && at.Truncate(sched.Every).Equal(now.Truncate(sched.Every)) {
+			return true
+		}
+	}
+	return false
+}
+
+// scheduledAt returns the time for which a schedule took a snapshot. That is in its name. CreatedNS
+// is later if the state was ahead.
+func scheduledAt(t *cfs.Snapshot) time.Time {
+	if at, err := time.Parse(snapshotTimeFormat, strings.TrimPrefix(t.Name, t.Schedule+"-")); err == nil {
+		return at
+	}
+	return time.Unix(0, t.CreatedNS)
 }
 
 // checkPath returns an error if a schedule has followed its directory away from the path for which
@@ -210,12 +231,11 @@ func (s *Service) readSchedules(dir cfs.Ino) (all []cfs.Schedule, err error) {
 // readScheduled returns the snapshots that a schedule has taken, oldest first.
 func (s *Service) readScheduled(sched cfs.Schedule) ([]cfs.Snapshot, error) {
 	all, err := s.readSnapshots(sched.Dir)
-	taken := all[sched.Name]
-	slices.SortFunc(taken, func(a, b cfs.Snapshot) int { return cmp.Compare(a.ID, b.ID) })
-	return taken, err
+	return all[sched.Name], err
 }
 
-// readSnapshots returns the snapshots of a directory by the name of their schedule.
+// readSnapshots returns the snapshots of a directory by the name of their schedule, in the order of
+// their creation.
 func (s *Service) readSnapshots(dir cfs.Ino) (map[string][]cfs.Snapshot, error) {
 	taken := map[string][]cfs.Snapshot{}
 	for q := (&cfs.Query{Kind: cfs.QuerySnapshots, Ino: dir}); ; {
@@ -227,6 +247,9 @@ func (s *Service) readSnapshots(dir cfs.Ino) (map[string][]cfs.Snapshot, error) 
 			q.Dir, q.Name, taken[t.Schedule] = dir, t.Name, append(taken[t.Schedule], t)
 		}
 		if !a.More || len(a.Snapshots) == 0 {
+			for _, list := range taken {
+				slices.SortFunc(list, func(a, b cfs.Snapshot) int { return cmp.Compare(a.ID, b.ID) })
+			}
 			return taken, nil
 		}
 	}

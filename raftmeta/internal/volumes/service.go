@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/clustertime"
 	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 )
@@ -23,9 +24,9 @@ type Log interface {
 
 // Config configures a Service. All fields are required.
 type Config struct {
-	Now            func() time.Time // the wall clock, which may step back
-	PollInterval   time.Duration    // between checks for due schedules and finished conversions
-	SessionTimeout time.Duration    // bounds the cleanup of the service's own sessions
+	Time           func() clustertime.Reading
+	PollInterval   time.Duration // between checks for due schedules and finished conversions
+	SessionTimeout time.Duration // bounds the cleanup of the service's own sessions
 	Mounts         func() Mounts
 	Metrics        *Metrics
 	Logger         *slog.Logger

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/clustertime"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
@@ -19,7 +20,7 @@ func newTestService(t *testing.T) (*Service, *controltest.Log) {
 	log := controltest.New(t)
 	return New(log, Config{
 		Mounts: func() Mounts { return Mounts{} },
-		Now:    time.Now, PollInterval: time.Second, SessionTimeout: time.Second,
+		Time:   clustertime.New(time.Now).Read, PollInterval: time.Second, SessionTimeout: time.Second,
 		Metrics: NewMetrics(nil), Logger: slog.New(slog.DiscardHandler),
 	}), log
 }
@@ -132,5 +133,19 @@ func TestConversionWatchSyncsOnceAtTheEnd(t *testing.T) {
 		log.ReapAll()
 		wantSyncs("at the end", 1)
 		wantSyncs("after the end", 0)
+	}
+}
+
+func TestSnapshotFromTheFutureCoversNoInterval(t *testing.T) {
+	sched := cfs.Schedule{Name: "h", Every: time.Hour}
+	at := func(hour int) time.Time { return time.Date(2030, 1, 2, hour, 10, 0, 0, time.UTC) }
+	var taken []cfs.Snapshot
+	for _, hour := range []int{10, 18, 11} {
+		taken = append(taken, cfs.Snapshot{Name: "h-" + at(hour).Format(snapshotTimeFormat), Schedule: "h", CreatedNS: at(18).UnixNano()})
+	}
+	for hour, want := range map[int]bool{10: true, 11: true, 12: false, 18: false} {
+		if got := hasCurrent(sched, taken, at(hour)); got != want {
+			t.Errorf("at %d o'clock: got %v", hour, got)
+		}
 	}
 }

@@ -134,6 +134,9 @@ func printPurge(w io.Writer, result *admin.PurgeResult, excluded exclude.List) e
 			lines = append(lines, fmt.Sprintf("--exclude %q matched nothing.", x.Text))
 		}
 	}
+	if result.Paused != "" && !result.Deleted {
+		lines = append(lines, "--delete would be refused, because "+result.Paused+".")
+	}
 	var reasons []string
 	for _, risk := range result.Risks {
 		lines, reasons = append(lines, fmt.Sprintf("Risk %s: %s.", risk.Reason, risk)), append(reasons, risk.Reason)

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
@@ -20,6 +21,7 @@ import (
 	"github.com/claudefs/claudefs/cmd/cfs/internal/restic"
 	"github.com/claudefs/claudefs/fuse"
 	"github.com/claudefs/claudefs/internal/backup"
+	"github.com/claudefs/claudefs/internal/clustertime"
 )
 
 // runName matches the snapshots of runs.
@@ -124,7 +126,12 @@ func (c *creation) create(ctx context.Context) (err error) {
 		return nil
 	}
 	c.outcome.Failure = "the backup is complete, but old ones could not be removed"
-	if err := c.opt.Keep.apply(ctx, c.repo, c.result.Backup, c.job.Restic.Warn); err != nil {
+	now, err := c.job.Admin.TrustedTime(ctx)
+	if err != nil {
+		c.job.Restic.Warn(fmt.Sprint("not removing old backups: ", err))
+		return nil
+	}
+	if err := c.opt.Keep.apply(ctx, c.repo, c.result.Backup, now, c.job.Restic.Warn); err != nil {
 		return fmt.Errorf("backup %.8s is complete, but removing old backups failed: %w", c.result.ID, err)
 	}
 	return nil
@@ -160,6 +167,10 @@ func (c *creation) upload(ctx context.Context, settings []byte, earlier []Backup
 	}
 	src.Host, src.Tags = c.client.ClusterID(), append(src.Tags, seriesTags(identity.String(), c.path)...)
 	src.Tags = append(src.Tags, fmt.Sprint(indexPrefix, snapshot.ID))
+	// Retention and "latest" go by the date. restic's own has a finer resolution.
+	if now, err := c.job.Admin.TrustedTime(ctx); err == nil && time.Since(now).Abs() > clustertime.Tolerance {
+		src.Time = now
+	}
 	src.Parent = parent(earlier, Backup{Identity: identity.String(), Path: c.path})
 	s := restic.Snapshot{Time: snapshot.Created, Host: src.Host, Tags: src.Tags}
 	// Each snapshot has its own inode numbers, so restic would read every file again. Its flag

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/claudefs/claudefs/cmd/cfs/internal/restic"
 )
@@ -31,5 +32,18 @@ func TestFind(t *testing.T) {
 		if b, err := find(c.list, c.name); b.ID != c.id || !strings.Contains(fmt.Sprint(err), c.err) {
 			t.Errorf("case %d: got %q, %v; want %q, %s", i, b.ID, err, c.id, c.err)
 		}
+	}
+}
+
+func TestBackupFromTheFutureTakesNoPlace(t *testing.T) {
+	now := time.Now()
+	var series []Backup
+	for _, days := range []int{50, 0, -1, -2} {
+		series = append(series, newBackup(restic.Snapshot{ID: fmt.Sprint(days), Time: now.AddDate(0, 0, days)}))
+	}
+	warnings := 0
+	keep := Retention{Last: 2}.selectedAt(series, now, func(string) { warnings++ })
+	if got := fmt.Sprint(keep); got != "map[-1:true 0:true 50:true]" || warnings != 1 {
+		t.Errorf("kept %s with %d warnings", got, warnings)
 	}
 }

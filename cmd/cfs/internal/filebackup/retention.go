@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/dirsettings"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/restic"
+	"github.com/claudefs/claudefs/internal/clustertime"
 )
 
 // Retention keeps the Last newest backups, and the newest of each of so many days, weeks and months
@@ -15,8 +17,8 @@ import (
 type Retention struct{ Last, Daily, Weekly, Monthly uint }
 
 // apply removes the backups of a series that the retention does not keep. It always keeps created,
-// which another machine's clock may have made look old.
-func (r Retention) apply(ctx context.Context, repo *restic.Repository, created Backup, warn func(string)) error {
+// which another machine's clock may have made look old. now is the cluster's time.
+func (r Retention) apply(ctx context.Context, repo *restic.Repository, created Backup, now time.Time, warn func(string)) error {
 	list, twins, err := listWithTwins(ctx, repo)
 	if err != nil {
 		return err
@@ -24,7 +26,7 @@ func (r Retention) apply(ctx context.Context, repo *restic.Repository, created B
 	other := func(b Backup) bool { return !b.sameSeries(created) }
 	series := slices.DeleteFunc(list, other)
 	slices.Reverse(series)
-	keep := r.selected(series)
+	keep := r.selectedAt(series, now, warn)
 	keep[created.ID] = true
 	holders, err := lastHolders(ctx, resticContents{repo}, series, keep)
 	if err != nil {
@@ -42,6 +44,20 @@ func (r Retention) apply(ctx context.Context, repo *restic.Repository, created B
 		return nil
 	}
 	return repo.Forget(ctx, remove)
+}
+
+// selectedAt is like selected, but keeps the backups from the future without counting them. They
+// would otherwise take the places of the newest ones.
+func (r Retention) selectedAt(series []Backup, now time.Time, warn func(string)) map[string]bool {
+	isFromFuture := func(b Backup) bool { return b.started.Sub(now) > 2*clustertime.Tolerance }
+	keep := r.selected(slices.DeleteFunc(slices.Clone(series), isFromFuture))
+	for _, b := range series {
+		if isFromFuture(b) {
+			keep[b.ID] = true
+			warn(fmt.Sprintf(`backup %.8s is dated in the future (%s): remove it with "restic forget"`, b.ID, b.Created.Format(time.RFC3339)))
+		}
+	}
+	return keep
 }
 
 // selected returns the IDs of the backups to keep, from a series with the newest first. These

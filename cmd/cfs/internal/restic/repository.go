@@ -173,7 +173,8 @@ type Source struct {
 	Dir   string
 	Names []string // entries of Dir, which become the top level of the snapshot
 	Host  string
-	Tags  []string // without commas
+	Tags  []string  // without commas
+	Time  time.Time // of the snapshot, to the second; zero for restic's clock
 	// Parent is the ID of a snapshot, or empty. restic does not read a file whose size, mtime, ctime
 	// and inode number are the same there.
 	Parent      string
@@ -191,6 +192,9 @@ func (r *Repository) Backup(ctx context.Context, src Source) (Summary, error) {
 		args = append(args, "--parent="+src.Parent)
 	} else {
 		args = append(args, "--force")
+	}
+	if !src.Time.IsZero() {
+		args = append(args, "--time="+src.Time.Local().Format(time.DateTime))
 	}
 	if src.ExcludeFile != "" {
 		args = append(args, "--exclude-file="+src.ExcludeFile)
