@@ -207,6 +207,8 @@ const (
 	OpNoteUseGap
 	// OpMarkOverdue sets Snapshot.OverdueNS to the command's time {Ino, Name, Hold}, or without Hold to 0.
 	OpMarkOverdue
+	// OpResetTime sets the state's time back to the command's, with the dates that depend on it.
+	OpResetTime
 	opKindEnd
 )
 

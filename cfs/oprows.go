@@ -67,4 +67,5 @@ var opRules = [opKindEnd]opRule{
 	62: {name: "service", proposer: 1, minLevel: 21, recalls: 0b0000001},
 	63: {name: "note_use_gap", proposer: 2, minLevel: 21, recalls: 0b0000001},
 	64: {name: "mark_overdue", proposer: 2, minLevel: 21, recalls: 0b0000001},
+	65: {name: "reset_time", proposer: 2, minLevel: 22, recalls: 0b0000001},
 }

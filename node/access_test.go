@@ -329,6 +329,7 @@ const accessTable = `
 	op replay               --------
 	op note_use_gap         --------
 	op mark_overdue         --------
+	op reset_time           --------
 	op replicate            -----S--
 	op merge                -----S--
 	op stage                -----S--

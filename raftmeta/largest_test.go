@@ -159,6 +159,14 @@ var largestCommands = map[string]func(w *workbench) []cfs.Op{
 		w.do(cfs.Op{Kind: cfs.OpCreateSnapshot, Ino: w.dir, Name: "s"})
 		return []cfs.Op{{Kind: cfs.OpMarkOverdue, Ino: w.dir, Name: "s", Hold: true}}
 	},
+	"reset_time": func(w *workbench) []cfs.Op {
+		w.clockLeadNS = int64(24 * time.Hour)
+		for i, ino := range w.files(1100, 0) {
+			w.do(fsm.NoteGapOp(use.NoAtime, ino, "client"), cfs.Op{Kind: cfs.OpCreateSnapshot, Ino: w.dir, Name: fmt.Sprint(i)})
+		}
+		w.clockLeadNS = 0
+		return []cfs.Op{{Kind: cfs.OpResetTime}}
+	},
 	"note_use_gap": func(w *workbench) []cfs.Op { // The table is full.
 		for _, ino := range w.files(1100, 0) {
 			w.do(fsm.NoteGapOp(use.NoAtime, ino, "client"))

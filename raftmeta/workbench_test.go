@@ -18,16 +18,17 @@ const benchPairing = 9
 
 // workbench builds large states in a real store, and measures single commands.
 type workbench struct {
-	tb      testing.TB
-	store   kv.Store
-	machine fsm.Machine
-	index   uint64
-	seq     map[cfs.SessionID]uint64
-	session cfs.SessionID
-	dir     cfs.Ino
-	group   cfs.PG
-	stripes uint64 // the last counter
-	paired  bool
+	tb          testing.TB
+	store       kv.Store
+	machine     fsm.Machine
+	index       uint64
+	seq         map[cfs.SessionID]uint64
+	session     cfs.SessionID
+	dir         cfs.Ino
+	group       cfs.PG
+	stripes     uint64 // the last counter
+	paired      bool
+	clockLeadNS int64
 
 	// The maxima of the commands so far.
 	mostRows int
@@ -76,7 +77,7 @@ func (w *workbench) try(ops ...cfs.Op) *cfs.Reply {
 	}
 	w.index++
 	rows, start, b := w.machine.Rows(), w.threadTime(), w.store.NewBatch()
-	reply, err := w.machine.Apply(b, w.index, int64(w.index), c)
+	reply, err := w.machine.Apply(b, w.index, int64(w.index)+w.clockLeadNS, c)
 	w.must(err, b.Commit(), b.Close())
 	w.mostRows, w.longest = max(w.mostRows, w.machine.Rows()-rows), max(w.longest, w.threadTime()-start)
 	return reply

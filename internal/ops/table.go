@@ -263,6 +263,7 @@ var table = [...]row{
 	cfs.OpMergePolicy:     control("merge_policy", cfs.LevelSharedPolicies, cfs.ByLeader, noPeer, recallsInode),
 	cfs.OpNoteUseGap:      control("note_use_gap", cfs.LevelContainment, cfs.ByLeader, noPeer, cfs.RecallsNothing),
 	cfs.OpMarkOverdue:     control("mark_overdue", cfs.LevelContainment, cfs.ByLeader, noPeer, cfs.RecallsNothing),
+	cfs.OpResetTime:       control("reset_time", cfs.LevelSafeguards, cfs.ByLeader, noPeer, cfs.RecallsNothing),
 }
 
 // control returns the row of an operation that keeps the cluster running or frees space. It changes

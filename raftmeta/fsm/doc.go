@@ -32,7 +32,8 @@
 // Builds with the invariants tag assert these on every command. [Check] verifies a whole state.
 //
 //  1. Every row decodes, and its table exists at the current feature level.
-//  2. ID counters, clocks, and a session's floor and low-water mark never decrease.
+//  2. ID counters, clocks, and a session's floor and low-water mark never decrease, except that
+//     cfs.OpResetTime sets the state's time back.
 //  3. No count or usage is negative, and a directory has at least two links.
 //  4. A stripe has live bytes exactly while it has references. A parked stripe has none.
 //  5. No inode's generation is above the log index.

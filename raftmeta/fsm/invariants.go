@@ -12,10 +12,13 @@ import (
 // checkWrites asserts invariants 1 to 5 of the package doc on the rows that a command has written.
 func checkWrites(c *command) {
 	old := txn.NewView(c.Base()) // If it fails it finds nothing, and the command is unaffected.
-	level := old.Level()
+	level, isReset := old.Level(), false
 	for key, val := range c.Written {
 		if key[0] == schema.PrefixCounter && string(key[1:]) == schema.Level {
 			level = cfs.Level(binary.LittleEndian.Uint64(val))
+		}
+		if key[0] == schema.PrefixCounter && string(key[1:]) == schema.HighestStamp {
+			isReset = true
 		}
 	}
 	for key, val := range c.Written {
@@ -26,7 +29,10 @@ func checkWrites(c *command) {
 		invariants.Check(schema.MinLevel(key[0]) <= level, "row %q at feature level %d", key, level)
 		switch key[0] {
 		case schema.PrefixCounter:
-			checkCounter(&old, string(key[1:]), val)
+			wasReset := string(key[1:]) == schema.Stamp && isReset
+			if !wasReset {
+				checkCounter(&old, string(key[1:]), val)
+			}
 		case schema.PrefixSession:
 			s, _ := schema.DecodeSession(val)
 			was, ok := txn.Load(&old, key, schema.DecodeSession)

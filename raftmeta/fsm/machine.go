@@ -81,11 +81,11 @@ func SetApplied(kv KV, index uint64) error {
 func (m *Machine) Apply(kv KV, index uint64, stampNS int64, cmd *cfs.Command) (*cfs.Reply, error) {
 	t := m.t.begin(kv, index)
 	t.sess, t.cred, t.OnProgress = cmd.Session, cmd.Cred, m.OnProgress
-	t.Now = max(stampNS, int64(t.Counter(schema.Stamp)))
-	t.stamp = t.Now
+	t.Now = t.commandTime(stampNS)
+	t.stamp, t.leaderNS = t.Now, stampNS
 	base := func() {
 		t.SetCounter(schema.Applied, index)
-		t.SetCounter(schema.Stamp, uint64(t.Now))
+		t.setTime(t.stamp)
 	}
 	var sess *schema.Session
 	if cmd.Session != 0 {
@@ -291,6 +291,7 @@ var handlers = [256]func(t *tx, op *cfs.Op, res *cfs.Result) cfs.Kind{
 	cfs.OpAcquireFile:    (*tx).acquireFile,
 	cfs.OpNoteUseGap:     (*tx).noteUseGap,
 	cfs.OpMarkOverdue:    (*tx).markOverdue,
+	cfs.OpResetTime:      (*tx).resetTime,
 	cfs.OpMergePolicy:    func(t *tx, op *cfs.Op, _ *cfs.Result) cfs.Kind { return policyWriter{t}.update(op) },
 	cfs.OpService: func(t *tx, op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return serviceTable{&t.command, t.session}.apply(op, res)

@@ -86,7 +86,7 @@ func Recover(kv KV, r Recovery) error {
 		t.SetFlag(schema.ReclaimHeld, true)
 		t.AddCounter(schema.Recoveries, 1)
 		t.SetCounter(schema.Applied, r.Index)
-		t.SetCounter(schema.Stamp, uint64(t.Now))
+		t.setTime(t.Now)
 		t.ChangeMap()
 	})
 }

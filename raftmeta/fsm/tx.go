@@ -55,6 +55,7 @@ type tx struct {
 
 	replaced int     // extent rows that count against MaxReplaced
 	created  cfs.Ino // by the latest OpCreate
+	leaderNS int64   // the entry's own stamp, which may be behind the state
 }
 
 func newTx(r Reader, index uint64) *tx { return new(tx).begin(r, index) }

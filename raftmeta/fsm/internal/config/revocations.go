@@ -20,10 +20,11 @@ func (ed Editor) revoke(id string) cfs.Kind {
 	if revoked {
 		return cfs.KindOK
 	}
-	n := 0
+	n, expired := 0, ed.revocationsExpiredBefore()
 	var old [][]byte
 	ed.revoked(func(key []byte, atNS int64) {
-		if n++; atNS+int64(RevokedFor) < ed.Now {
+		n++
+		if atNS < expired {
 			old = append(old, bytes.Clone(key))
 		}
 	})
@@ -43,10 +44,17 @@ func (ed Editor) revoke(id string) cfs.Kind {
 	return cfs.KindOK
 }
 
+// revocationsExpiredBefore returns the time before which revocations have lasted RevokedFor.
+// Skipped time does not count, because the certificates are valid again when the clocks are
+// corrected.
+func (ed Editor) revocationsExpiredBefore() int64 {
+	return ed.Outages(ed.Now).Before(ed.Now, RevokedFor)
+}
+
 // revokedFrom returns the time from which a revocation lasts RevokedFor. It must also outlast each
 // token with which the machine could have its key certified again. holder is nil if it is unknown.
 func (ed Editor) revokedFrom(holder *cfs.Enrolled) int64 {
-	from := ed.Now
+	from := max(ed.Now, int64(ed.Counter(schema.HighestStamp))) // A certificate may be from then.
 	if ed.Level() >= cfs.LevelSharedPolicies {
 		ed.tokens(func(_ []byte, k *cfs.Token) {
 			if holder == nil || k.Role == holder.Role && k.Grant == holder.Grant {
@@ -70,8 +78,9 @@ func (r Reader) revoked(each func(key []byte, atNS int64)) {
 // it are a random sample.
 func (ed Editor) revokeUnlisted(id string, holder *cfs.Enrolled) {
 	keys, _ := ed.FirstKeys(schema.UnlistedKey(id), schema.After(schema.UnlistedKey("")), unlistedSweep)
+	expired := ed.revocationsExpiredBefore()
 	for _, key := range keys {
-		if atNS, _ := txn.Load(ed.View, key, schema.DecodeRevoked); atNS+int64(RevokedFor) < ed.Now {
+		if atNS, _ := txn.Load(ed.View, key, schema.DecodeRevoked); atNS < expired {
 			ed.Delete(key)
 			ed.AddCounter(schema.Unlisted, ^uint64(0))
 		}

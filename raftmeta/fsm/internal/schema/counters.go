@@ -5,7 +5,7 @@ import "github.com/claudefs/claudefs/internal/repl"
 // The names under PrefixCounter. Each value is an 8-byte number, and absent means 0.
 const (
 	Applied     = "applied"     // log index of the last entry
-	Stamp       = "stamp"       // highest time stamp applied, in ns
+	Stamp       = "stamp"       // highest time stamp applied since the last cfs.OpResetTime, in ns
 	Level       = "level"       // feature level; absent at cfs.LevelBase
 	MapVersion  = "map-version" // log index of the last change to the cluster map
 	NextIno     = "next-ino"    // counter part of the next inode number
@@ -27,6 +27,12 @@ const (
 	FeedExtra       = "feed-extra"       // rows that the delete feed may have beyond the fixed limit
 	RestripeSweep   = "restripe-sweep"   // inode at which the restriper's sweep resumes
 	RelocationSweep = "relocation-sweep" // the same for relocation
+)
+
+// The history of Stamp, from cfs.LevelSafeguards on.
+const (
+	HighestStamp = "highest-stamp" // before any cfs.OpResetTime
+	Outages      = "outages"       // a byte string; see EncodeOutages
 )
 
 // Absences; see cfs.ReplayStep.

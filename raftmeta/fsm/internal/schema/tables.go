@@ -154,6 +154,9 @@ func empty(_, val []byte) bool { return len(val) == 1 && val[0] == RecordVersion
 
 func validCounter(k, v []byte) bool {
 	name := string(k[1:])
+	if name == Outages {
+		return succeeded(DecodeOutages(v))
+	}
 	return len(v) == 8 || name == ClusterID || name == Identity && len(v) == len(cfs.UUID{}) ||
 		(name == Unindexed || name == Unlinked) && len(v) > 9 && v[0] == PrefixDirent
 }
