@@ -7,6 +7,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/clustertime"
 	"github.com/claudefs/claudefs/internal/healthcheck"
+	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -24,6 +25,20 @@ func (c *Client) TrustedTime(ctx context.Context) (time.Time, error) {
 	}
 	r := readingOf(s.Reply.Time)
 	return r.Time, r.Distrust()
+}
+
+// ResetClock sets the state's time back to the voters' clocks, if it is ahead of them, and
+// describes the result. The clocks must be right.
+func (c *Client) ResetClock(ctx context.Context) (string, error) {
+	m, err := c.conn().BriefMap(ctx)
+	if err != nil {
+		return "", err
+	}
+	if m.Level < cfs.LevelSafeguards { // An older leader could not explain this.
+		return "", cfs.Errorf("", cfs.Unsupported, `a reset needs feature level %d, but the cluster is at level %d: `+
+			`upgrade every server, then run "cfs admin upgrade finish"`, cfs.LevelSafeguards, m.Level)
+	}
+	return c.execute(ctx, wire.VerbClockReset, &wirepb.Admin{})
 }
 
 func readingOf(m *wirepb.ClusterTime) clustertime.Reading {

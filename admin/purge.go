@@ -50,6 +50,8 @@ type PurgedFile struct {
 	UID      uint32    `json:"uid"`
 	Bytes    uint64    `json:"bytes"` // allocated
 	LastUsed time.Time `json:"last_used"`
+	// Risk is "downtime" for a listed file that is removed only if that reason is accepted.
+	Risk string `json:"risk,omitempty"`
 }
 
 // PurgeTotal sums the purged files of a user. Bytes counts a file with several names once.
@@ -82,6 +84,8 @@ type PurgeResult struct {
 	KeptTrees uint64 `json:"kept_trees"`
 	// StoppedTrees has the trees that came into use after some of their files had been removed.
 	StoppedTrees []string `json:"stopped_trees"`
+	// Spared counts the listed files that have a Risk. They are part of Users.
+	Spared uint64 `json:"spared"`
 	// Paused says why the cluster's time is in doubt, which prevents all removals, or is empty.
 	Paused string `json:"paused"`
 }
@@ -89,6 +93,7 @@ type PurgeResult struct {
 // Purge lists or removes the regular files below a directory whose access, modification, change and
 // birth times are all older than opt.OlderThan plus a day. It follows no link, enters no other
 // volume, and leaves the directories. It does not remove a file that a client has open.
+// Time in which the cluster did not run counts only if the reason "downtime" is accepted.
 //
 // With opt.Delete, it stops with an error of kind cfs.Denied at a risk that is not accepted, and it
 // records the run as events. The result is not nil once the purge has begun, also after an error.
@@ -137,7 +142,9 @@ func (p *purger) begin(ctx context.Context) error {
 		return err
 	}
 	p.result.Before = time.Unix(0, reply.BeforeNs).UTC()
+	p.spareFrom = p.result.Before
 	if !p.opt.Delete {
+		p.result.Before = time.Unix(0, cmp.Or(reply.CalendarBeforeNs, reply.BeforeNs)).UTC()
 		return nil
 	}
 	return p.report(ctx, wirepb.PurgeReport_STARTED, "files unused since "+p.result.Before.Format(time.RFC3339))
@@ -174,7 +181,8 @@ func (p *purger) request(ctx context.Context, action wirepb.Use_Action, files []
 	for _, g := range reply.Gaps {
 		reason := use.Reason(min(g.Reason, 0xff))
 		risk := PurgeRisk{reason.String(), reason.Describe(), time.Unix(0, g.TimeNs).UTC(), string(g.Client)}
-		if p.result.Risks = append(p.result.Risks, risk); !slices.Contains(p.accept, reason) {
+		p.result.Risks = append(p.result.Risks, risk)
+		if reason != use.Downtime && !slices.Contains(p.accept, reason) {
 			refused, texts = append(refused, risk.Reason), append(texts, risk.String())
 		}
 	}

@@ -31,6 +31,7 @@ func (p *purger) purgeTree(ctx context.Context, top candidate, names []string) e
 		return err
 	}
 	treePath, removed := path.Join(top.dirPath, top.Name), p.removed
+	p.treeUsed = time.Time{}
 	// The times come first, because the leader's check takes the files' leases from their clients.
 	err := p.checkTimes(ctx, top.Dirent, len(treePath))
 	if err == nil && p.opt.Delete {
@@ -53,9 +54,13 @@ func (p *purger) purgeTree(ctx context.Context, top candidate, names []string) e
 // checkTimes returns errTreeInUse unless an entry and everything below it are old. That includes
 // excluded files and other volumes. pathBytes is the length of the entry's path.
 func (p *purger) checkTimes(ctx context.Context, e cfs.Dirent, pathBytes int) error {
-	switch {
-	case !p.isOld(e.Attr):
+	if !p.isOld(e.Attr) {
 		return errTreeInUse
+	}
+	if used := p.lastUse(e.Attr); used.After(p.treeUsed) {
+		p.treeUsed = used
+	}
+	switch {
 	case !e.Attr.IsDir():
 		return nil
 	case pathBytes > maxPurgedPath: // The other passes could not check its files.

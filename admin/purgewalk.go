@@ -44,6 +44,9 @@ type purger struct {
 	linked map[cfs.Ino]int64
 	batch  []candidate
 	pass   treePass
+	// spareFrom is the last use from which a file is old only if downtime counts. treeUsed is the last
+	// use of the current tree.
+	spareFrom, treeUsed time.Time
 	// removed counts the names that have been listed or removed.
 	removed uint64
 }
@@ -156,7 +159,15 @@ func (p *purger) lastUse(a *cfs.Attr) time.Time {
 // count reports a name that is listed or removed. ctimeNS is its file's change time afterwards.
 func (p *purger) count(e candidate, ctimeNS int64) error {
 	a := e.Attr
-	file := PurgedFile{path.Join(e.dirPath, e.Name), a.UID, a.Blocks * 512, p.lastUse(a)}
+	file := PurgedFile{Path: path.Join(e.dirPath, e.Name), UID: a.UID, Bytes: a.Blocks * 512, LastUsed: p.lastUse(a)}
+	used := file.LastUsed
+	if p.pass == purgingTree {
+		used = p.treeUsed
+	}
+	if !p.opt.Delete && !used.Before(p.spareFrom) {
+		file.Risk = use.Downtime.String()
+		p.result.Spared++
+	}
 	if p.users[a.UID] == nil {
 		p.users[a.UID] = &PurgeTotal{UID: a.UID}
 	}

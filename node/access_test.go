@@ -231,6 +231,7 @@ const accessTable = `
 	verb 31                 ----AS--   client limit set
 	verb 32                 ----AS--   health mute
 	verb 33                 ----AS--   health unmute
+	verb 34                 ----AS--   clock reset
 
 	query statfs            -MCGASWR
 	query map               -MCGASWR

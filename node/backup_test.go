@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -310,4 +311,28 @@ func TestBackupScheduleIsChecked(t *testing.T) {
 			t.Errorf("%+v: got %v, want %q", schedule, err, want)
 		}
 	}
+}
+
+func TestBackupsStayWhileTheStateIsAhead(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		var jump atomic.Int64
+		cfg := aloneConfig(t, t.TempDir())
+		cfg.ClockJump = func() time.Duration { return time.Duration(jump.Load()) }
+		cfg.Backups = BackupSchedule{Dir: t.TempDir(), Every: 10 * time.Second, Keep: 2, KeyFile: randomKeyFile(t)}
+		n := start(t, cfg)
+		wantFiles := func(what string, least, most int) {
+			t.Helper()
+			time.Sleep(35 * time.Second)
+			if files, err := os.ReadDir(cfg.Backups.Dir); err != nil || len(files) < least || len(files) > most {
+				t.Errorf("%s: %d backups, want %d to %d: %v", what, len(files), least, most, err)
+			}
+		}
+		wantFiles("with the right time", 2, 3)
+		jump.Store(int64(-8 * time.Hour))
+		wantFiles("while the state is ahead", 5, 6)
+		if _, err := backupAdmin(t, n.Addr()).ResetClock(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		wantFiles("after a reset", 2, 3)
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/testkit"
@@ -174,9 +175,22 @@ func TestCertificateOutlastsAWrongClock(t *testing.T) {
 					t.Errorf("with the clock off by %v, at %v: %v", cfg.ClockOffset, now, err)
 				}
 			}
+			time.Sleep(2 * time.Second) // It tries to renew a certificate from the future.
+			if n.trust.store.Identity().Expired(time.Now()) {
+				t.Errorf("with the clock off by %v, a good certificate was discarded", cfg.ClockOffset)
+			}
 			if err := n.Close(); err != nil {
 				t.Fatal(err)
 			}
+		}
+		n := start(t, cfg)
+		_, err := asAdmin(n, func(c *admin.Client) (*string, error) {
+			text, err := c.ResetClock(t.Context())
+			return &text, err
+		})
+		time.Sleep(2 * time.Minute)
+		if from := n.trust.store.Identity().Cert.NotBefore; err != nil || from.After(time.Now()) {
+			t.Errorf("after a reset, the certificate is still from %v: %v", from, err)
 		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/mutes"
+	"github.com/claudefs/claudefs/raftmeta/internal/timekeeper"
 	"github.com/claudefs/claudefs/raftmeta/internal/topology"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -35,6 +36,8 @@ func (n *Node) serveAdmin(ctx context.Context, r *wire.Request) (wire.Response, 
 		return logged(mutes.Set(ctx, n.raftLog, n.clock.Now(), m))
 	case wire.VerbHealthUnmute:
 		return logged(mutes.Remove(ctx, n.raftLog, m))
+	case wire.VerbClockReset:
+		return logged(timekeeper.Reset(ctx, n.raftLog, n.clock))
 	case wire.VerbSlotAssign:
 		return logged(topology.AssignSlot(ctx, n.raftLog, m))
 	case wire.VerbGrantCreate, wire.VerbGrantSet, wire.VerbGrantRemove, wire.VerbClientLimitSet:

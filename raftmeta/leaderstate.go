@@ -19,6 +19,7 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/internal/restripequeue"
 	"github.com/claudefs/claudefs/raftmeta/internal/scanbudget"
 	"github.com/claudefs/claudefs/raftmeta/internal/tenants"
+	"github.com/claudefs/claudefs/raftmeta/internal/timekeeper"
 	"github.com/claudefs/claudefs/raftmeta/internal/topology"
 	"github.com/claudefs/claudefs/raftmeta/internal/usetrack"
 	"github.com/claudefs/claudefs/raftmeta/internal/volumes"
@@ -131,6 +132,7 @@ func (ls *leaderState) tasks() []control.Task {
 	return []control.Task{
 		ls.sessions.tick,
 		ls.use.Commit,
+		timekeeper.Task(ls.host, ls.clock.Now),
 		ls.topology.UpdateNodes,
 		ls.dataKeys.AdoptMasterKey,
 		ls.topology.RaiseRedundancy,

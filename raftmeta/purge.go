@@ -30,17 +30,19 @@ type purge struct {
 
 	reply wirepb.UseReply
 	scope fsm.PurgeScope
+	// age is the requested one, plus the outages that do not count.
+	age time.Duration
+	// downtime is the last outage within that age, or nil.
+	downtime *wirepb.UseGap
 }
 
 func (p *purge) run(ctx context.Context) (*wirepb.UseReply, error) {
 	if len(p.req.Files) > use.MaxPurged || p.req.AgeNs < 0 {
 		return nil, cfs.Errorf("purge", cfs.BadRequest, "want at most %d files and an age that is not negative", use.MaxPurged)
 	}
-	now := p.ls.clock.Read()
-	if err := now.Distrust(); err != nil {
-		p.reply.Paused, p.reply.Refused = err.Error(), true
+	if err := p.setLimit(); err != nil {
+		return nil, err
 	}
-	p.reply.BeforeNs = now.Time.Add(-time.Duration(p.req.AgeNs)).Add(-use.Relatime).UnixNano()
 	if len(p.req.Files) == 0 {
 		return &p.reply, p.collect(ctx)
 	}
@@ -50,6 +52,29 @@ func (p *purge) run(ctx context.Context) (*wirepb.UseReply, error) {
 	}
 	err := control.InSession(ctx, p.ls.host, use.PurgerName, p.ls.cfg.SessionTimeout, func(id cfs.SessionID) error { return p.remove(ctx, id) })
 	return &p.reply, err
+}
+
+// setLimit decides how old a file must be.
+func (p *purge) setLimit() error {
+	now := p.ls.clock.Read()
+	if err := now.Distrust(); err != nil {
+		p.reply.Paused, p.reply.Refused = err.Error(), true
+	}
+	nowNS := now.Time.UnixNano()
+	outages, err := control.Read(p.ls.host, func(r fsm.Reader) (use.Outages, error) { return fsm.Outages(r, nowNS) })
+	p.age = time.Duration(p.req.AgeNs)
+	p.reply.CalendarBeforeNs = now.Time.Add(-p.age).Add(-use.Relatime).UnixNano()
+	p.reply.BeforeNs = p.reply.CalendarBeforeNs
+	runningNS := outages.Before(nowNS, time.Duration(nowNS-p.reply.CalendarBeforeNs))
+	if runningNS >= p.reply.CalendarBeforeNs {
+		return err
+	}
+	p.downtime = &wirepb.UseGap{Reason: uint32(use.Downtime), TimeNs: outages[len(outages)-1].ToNS}
+	if !slices.Contains(p.req.Accept, uint32(use.Downtime)) {
+		p.age += time.Duration(p.reply.BeforeNs - runningNS)
+		p.reply.BeforeNs = runningNS
+	}
+	return err
 }
 
 // collect has the clients commit their reads, and then judges the gaps.
@@ -76,11 +101,14 @@ func (p *purge) collect(ctx context.Context) error {
 
 // judge finds the reasons against the purge. silent has the sessions that did not answer.
 func (p *purge) judge(ctx context.Context, silent []cfs.SessionID) error {
-	scope, gaps, err := p.ls.use.Gaps(ctx, cfs.Ino(p.req.Dir), time.Duration(p.req.AgeNs), silent)
+	scope, gaps, err := p.ls.use.Gaps(ctx, cfs.Ino(p.req.Dir), p.age, silent)
 	p.scope, p.reply.Gaps = scope, nil
 	for _, g := range gaps {
 		p.reply.Gaps = append(p.reply.Gaps, &wirepb.UseGap{Reason: uint32(g.Reason), TimeNs: g.TimeNS, Client: []byte(g.Client)})
 		p.reply.Refused = p.reply.Refused || !slices.Contains(p.req.Accept, uint32(g.Reason))
+	}
+	if p.downtime != nil {
+		p.reply.Gaps = append(p.reply.Gaps, p.downtime)
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/internal/timekeeper"
 	"github.com/claudefs/claudefs/raftmeta/internal/volumes"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -158,6 +159,17 @@ func testSchedulesAcrossLeaders(t *testing.T) {
 	c.awaitSnapshots(dir, manual, day+"10-00-00Z", day+"15-05-00Z")
 	clock.set(12, 0) // A clock that steps back stops only the deletions, until a reset.
 	c.awaitSnapshots(dir, manual, day+"10-00-00Z", day+"12-00-00Z", day+"15-05-00Z")
+	if _, err := next.own(t.Context(), cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelSafeguards}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := timekeeper.Reset(t.Context(), next.raftLog, next.clock); err != nil {
+		t.Fatal(err)
+	}
+	clock.set(12, 1)
+	c.awaitSnapshots(dir, manual, day+"12-00-00Z", day+"15-05-00Z")
+	hourly.Flags = 1
+	c.volumeOp(hourly)
+	c.awaitSnapshots(dir, manual, day+"12-00-00Z")
 }
 
 func TestScheduleOfRemovedDirectory(t *testing.T) { inBubble(t, testScheduleOfRemovedDirectory) }

@@ -70,6 +70,8 @@ const (
 	VerbHealthMute
 	// VerbHealthUnmute ends the mute of a health check; the leader {Text: its code}.
 	VerbHealthUnmute
+	// VerbClockReset sets the state's time back to the cluster's; the leader {}.
+	VerbClockReset
 )
 
 // The modes of VerbSharedWritesSet.

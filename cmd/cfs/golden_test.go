@@ -95,10 +95,11 @@ func TestGolden(t *testing.T) {
 
 			"admin grant create, admin grant set, admin grant remove, admin limit set, admin limit remove, admin quota set, admin quota remove": text,
 
-			"admin grant list": object{"grants": []admin.Grant{}},
-			"admin limit list": object{"limits": []admin.ClientLimit{}},
-			"admin quota list": object{"owners": []admin.OwnerUsage{}},
-			"quota":            object{"quotas": []quotaLine{}},
+			"admin clock reset": text,
+			"admin grant list":  object{"grants": []admin.Grant{}},
+			"admin limit list":  object{"limits": []admin.ClientLimit{}},
+			"admin quota list":  object{"owners": []admin.OwnerUsage{}},
+			"quota":             object{"quotas": []quotaLine{}},
 
 			"admin scan":             admincmd.ScanLine{},
 			"admin snapshot create":  admincmd.ListedSnapshot{},

@@ -1,8 +1,3 @@
-// Package use names the gaps in the record of which files are in use.
-//
-// Clients record reads as access times. A gap is a time at which a client could have read the files
-// below a directory without that. The cluster stores the latest gap for each reason and directory,
-// and a purge refuses to delete while one is younger than its age limit.
 package use
 
 import (
@@ -34,7 +29,7 @@ const (
 // Reason says why a purge needs consent. The numbers are stable.
 type Reason uint8
 
-// The reasons. All but NotScratch are those of gaps.
+// The reasons. All but NotScratch and Downtime are those of gaps.
 const (
 	NotScratch Reason = iota + 1
 	Upgrade
@@ -45,6 +40,8 @@ const (
 	Dropped
 	SecondSite
 	Recovery
+	// Downtime stops no purge. Unless it is accepted, outages do not count towards a file's age.
+	Downtime
 	reasonEnd
 )
 
@@ -58,6 +55,7 @@ var reasons = [reasonEnd]struct{ name, text string }{
 	Dropped:       {"dropped", "a client could not report some of its reads"},
 	SecondSite:    {"second-site", "the cluster was paired with a site whose reads it does not see"},
 	Recovery:      {"recovery", "the cluster was recovered, and may have lost access times"},
+	Downtime:      {"downtime", "the cluster did not run for some of the time, or its clocks skipped it"},
 }
 
 // Valid reports whether r is one of the reasons.

@@ -9,8 +9,10 @@ import (
 	"crypto/x509/pkix"
 	"encoding/json"
 	"flag"
+	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -18,6 +20,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/test/internal/release"
 )
@@ -51,9 +54,11 @@ func TestRecord(t *testing.T) {
 		authority := t.TempDir()
 		ca, volumes := newAuthority(t, authority), hasVolumes(t)
 		sites := startRecorded(t, cluster.Spec{Dir: dir, Binary: "cfs", ClusterID: "compat",
-			DeviceSizeBytes: deviceBytes, TLS: true, Authority: authority, Encrypt: *recordEncrypted})
+			DeviceSizeBytes: deviceBytes, TLS: true, Authority: authority, Encrypt: *recordEncrypted, Faults: true})
 		c := sites.A
-		a, m := enrolAdmin(t, c), mount(t, c)
+		a := enrolAdmin(t, c)
+		exerciseClockReset(t, c, a)
+		m := mount(t, c)
 		a.run("journal add", "removed")
 		a.run("revoke", strings.Repeat("0", cfs.KeyDigits))
 		a.run("token create", "--role", "client")
@@ -123,6 +128,30 @@ func TestRecord(t *testing.T) {
 	})
 }
 
+// exerciseClockReset records an outage and a reset. It comes first, so that no file is dated in the
+// future.
+func exerciseClockReset(t *testing.T, c *cluster.Cluster, a *admin) {
+	if !bytes.Contains(run(t, "cfs", "admin", "--help"), []byte("wrong clocks")) {
+		return
+	}
+	setClocks := func(offset time.Duration) {
+		for n := 1; n <= c.Nodes(); n++ {
+			must(t, c.Fault(n, cluster.FaultClock, offset))
+		}
+	}
+	setClocks(3 * time.Hour)
+	testkit.Eventually(t, "a token from the future", func() bool {
+		a.run("token create", "--role", "monitor")
+		return slices.ContainsFunc(a.run("token list")["tokens"].([]any), func(token any) bool {
+			expires, err := time.Parse(time.RFC3339, fmt.Sprint(token.(map[string]any)["expires"]))
+			return err == nil && time.Until(expires) > 3*time.Hour
+		})
+	})
+	setClocks(0)
+	testkit.Eventually(t, "the warning", func() bool { return strings.Contains(fmt.Sprint(a.run("status")), "state-ahead") })
+	a.run("clock reset")
+}
+
 func writeManifest(t *testing.T, name, root string) {
 	text := strings.Join(scan(t, root), "\n") + "\n"
 	must(t, os.WriteFile(filepath.Join(*recordDir, name), []byte(text), 0o644))
@@ -170,6 +199,13 @@ func editState(t *testing.T, dir string) {
 	var state map[string]json.RawMessage
 	must(t, json.Unmarshal(text, &state))
 	delete(state, "mounts")
+	var nodes []map[string]json.RawMessage
+	must(t, json.Unmarshal(state["nodes"], &nodes))
+	for _, n := range nodes {
+		delete(n, "env") // the directory of injected faults
+	}
+	state["nodes"], err = json.Marshal(nodes)
+	must(t, err)
 	delete(state, "master_key_file") // an absolute path
 	state["server_args"] = json.RawMessage(`["--restripe-rate=0"]`)
 	text, err = json.Marshal(state)

@@ -50,6 +50,7 @@ func simulateScratch(t *testing.T, p plan, dirs, files int, body func(*scratch))
 		for i := range s.clockJumps {
 			s.clockJumps[i].Store(int64(filesAge))
 		}
+		time.Sleep(time.Second) // The leader and the mounts learn the new time.
 		body(s)
 		s.checkConsistency()
 	})
@@ -57,6 +58,7 @@ func simulateScratch(t *testing.T, p plan, dirs, files int, body func(*scratch))
 
 func (s *scratch) purge(opt admin.PurgeOptions) (paths []string, _ *admin.PurgeResult, _ error) {
 	opt.OlderThan = purgeAge
+	opt.Accept = append(opt.Accept, "downtime") // The files are old because the clocks have jumped.
 	opt.Each = func(f admin.PurgedFile) error { paths = append(paths, f.Path); return nil }
 	result, err := s.Admin.Purge(within(settleTimeout), "/scratch/old", opt)
 	return paths, result, err
@@ -68,7 +70,9 @@ func (s *scratch) wantRisks(want ...string) {
 	s.must(err)
 	var got []string
 	for _, risk := range result.Risks {
-		got = append(got, risk.Reason)
+		if risk.Reason != "downtime" {
+			got = append(got, risk.Reason)
+		}
 	}
 	if !slices.Equal(got, want) {
 		s.violated("the risks are %+v, want %q", result.Risks, want)
@@ -76,7 +80,7 @@ func (s *scratch) wantRisks(want ...string) {
 	if len(want) == 0 {
 		return
 	}
-	removed, _, err := s.purge(admin.PurgeOptions{Delete: true, Accept: want[1:]})
+	removed, _, err := s.purge(admin.PurgeOptions{Delete: true, Accept: slices.Clone(want[1:])})
 	s.wantKind("a purge with a risk", err, cfs.Denied)
 	if len(removed) > 0 {
 		s.violated("the refused purge has removed %q", removed)
@@ -293,5 +297,28 @@ func (s *site) awaitWarning(code string, want bool) {
 	s.await(fmt.Sprintf("%s to be %v", code, want), time.Minute, func() bool {
 		status, err := s.Admin.Status(within(callTimeout))
 		return err == nil && slices.Contains(status.Health.Failing, code) == want
+	})
+}
+
+func TestDowntimeDoesNotAgeFiles(t *testing.T) {
+	simulateScratch(t, threeServers(), 1, 2, func(s *scratch) {
+		run := func(opt admin.PurgeOptions) *admin.PurgeResult {
+			opt.OlderThan = purgeAge
+			result, err := s.Admin.Purge(within(settleTimeout), "/scratch/old", opt)
+			s.must(err)
+			return result
+		}
+		for depth := range 2 {
+			if r := run(admin.PurgeOptions{TreeDepth: depth}); r.Spared != 2 || len(r.Risks) != 1 || r.Risks[0].Reason != "downtime" {
+				s.violated("the listing at depth %d is %+v", depth, r)
+			}
+		}
+		s.replaceLeader()
+		if r := run(admin.PurgeOptions{Delete: true}); len(r.Users) > 0 {
+			s.violated("the purge has counted the downtime: %+v", r)
+		}
+		if r := run(admin.PurgeOptions{Delete: true, Accept: []string{"downtime"}}); len(r.Users) != 1 || r.Users[0].Files != 2 {
+			s.violated("the purge has not counted the accepted downtime: %+v", r)
+		}
 	})
 }

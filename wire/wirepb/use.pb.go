@@ -540,15 +540,16 @@ func (x *PurgedFile) GetOwnCtimeNs() int64 {
 }
 
 type UseReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Mounts        []*SnapshotMount       `protobuf:"bytes,1,rep,name=mounts,proto3" json:"mounts,omitempty"`
-	BeforeNs      int64                  `protobuf:"fixed64,2,opt,name=before_ns,json=beforeNs,proto3" json:"before_ns,omitempty"` // a file is unused if all its times are earlier
-	Gaps          []*UseGap              `protobuf:"bytes,3,rep,name=gaps,proto3" json:"gaps,omitempty"`                           // the latest for each reason
-	Refused       bool                   `protobuf:"varint,4,opt,name=refused,proto3" json:"refused,omitempty"`                    // a reason was not accepted, so nothing was removed
-	Results       []*PurgeResult         `protobuf:"bytes,5,rep,name=results,proto3" json:"results,omitempty"`                     // for each file
-	Paused        string                 `protobuf:"bytes,6,opt,name=paused,proto3" json:"paused,omitempty"`                       // why the cluster's time is in doubt, which also sets refused
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Mounts           []*SnapshotMount       `protobuf:"bytes,1,rep,name=mounts,proto3" json:"mounts,omitempty"`
+	BeforeNs         int64                  `protobuf:"fixed64,2,opt,name=before_ns,json=beforeNs,proto3" json:"before_ns,omitempty"`                           // a file is unused if all its times are earlier
+	Gaps             []*UseGap              `protobuf:"bytes,3,rep,name=gaps,proto3" json:"gaps,omitempty"`                                                     // the latest for each reason
+	Refused          bool                   `protobuf:"varint,4,opt,name=refused,proto3" json:"refused,omitempty"`                                              // a reason was not accepted, so nothing was removed
+	Results          []*PurgeResult         `protobuf:"bytes,5,rep,name=results,proto3" json:"results,omitempty"`                                               // for each file
+	Paused           string                 `protobuf:"bytes,6,opt,name=paused,proto3" json:"paused,omitempty"`                                                 // why the cluster's time is in doubt, which also sets refused
+	CalendarBeforeNs int64                  `protobuf:"fixed64,7,opt,name=calendar_before_ns,json=calendarBeforeNs,proto3" json:"calendar_before_ns,omitempty"` // before_ns if downtime counts; 0 from an older leader
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *UseReply) Reset() {
@@ -621,6 +622,13 @@ func (x *UseReply) GetPaused() string {
 		return x.Paused
 	}
 	return ""
+}
+
+func (x *UseReply) GetCalendarBeforeNs() int64 {
+	if x != nil {
+		return x.CalendarBeforeNs
+	}
+	return 0
 }
 
 type PurgeResult struct {
@@ -845,14 +853,15 @@ const file_wire_wirepb_use_proto_rawDesc = "" +
 	"\x04name\x18\x03 \x01(\fR\x04name\x12\x10\n" +
 	"\x03ino\x18\x04 \x01(\x06R\x03ino\x12 \n" +
 	"\fown_ctime_ns\x18\x05 \x01(\x10R\n" +
-	"ownCtimeNs\"\xf0\x01\n" +
+	"ownCtimeNs\"\x9e\x02\n" +
 	"\bUseReply\x124\n" +
 	"\x06mounts\x18\x01 \x03(\v2\x1c.claudefs.wire.SnapshotMountR\x06mounts\x12\x1b\n" +
 	"\tbefore_ns\x18\x02 \x01(\x10R\bbeforeNs\x12)\n" +
 	"\x04gaps\x18\x03 \x03(\v2\x15.claudefs.wire.UseGapR\x04gaps\x12\x18\n" +
 	"\arefused\x18\x04 \x01(\bR\arefused\x124\n" +
 	"\aresults\x18\x05 \x03(\v2\x1a.claudefs.wire.PurgeResultR\aresults\x12\x16\n" +
-	"\x06paused\x18\x06 \x01(\tR\x06paused\"B\n" +
+	"\x06paused\x18\x06 \x01(\tR\x06paused\x12,\n" +
+	"\x12calendar_before_ns\x18\a \x01(\x10R\x10calendarBeforeNs\"B\n" +
 	"\vPurgeResult\x12\x18\n" +
 	"\aremoved\x18\x01 \x01(\bR\aremoved\x12\x19\n" +
 	"\bctime_ns\x18\x02 \x01(\x10R\actimeNs\"Q\n" +

@@ -27,6 +27,7 @@ var verbNames = map[wire.Verb]string{
 	wire.VerbReclaimRelease: "fsck", wire.VerbSlotAssign: "fsck", wire.VerbNodeMaintenance: "node maintenance",
 	wire.VerbGrantCreate: "grant create", wire.VerbGrantSet: "grant set", wire.VerbGrantRemove: "grant remove",
 	wire.VerbClientLimitSet: "client limit", wire.VerbHealthMute: "health mute", wire.VerbHealthUnmute: "health unmute",
+	wire.VerbClockReset: "clock reset",
 }
 
 // explainedError is an error with a description that is known to hold no secret.

@@ -8,6 +8,7 @@ import (
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/raftmeta/internal/timekeeper"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -51,7 +52,12 @@ func (s *Service) ServeEnrol(ctx context.Context, r *wire.Request) (wire.Respons
 	if err != nil {
 		return wire.Response{}, err
 	}
-	cert, err := pki.Sign(ca, pki.Request{Who: principal, Name: m.Name, PublicKey: m.PublicKey, Lifetime: s.cfg.CertLifetime, Token: tokenOf(&m, status.Holder)}, s.cfg.Time().Time)
+	// A revocation lasts from the state's highest time, so that must not lag a certificate's.
+	now := s.cfg.Time().Time
+	if err := timekeeper.Advance(ctx, s.log, now); err != nil {
+		return wire.Response{}, err
+	}
+	cert, err := pki.Sign(ca, pki.Request{Who: principal, Name: m.Name, PublicKey: m.PublicKey, Lifetime: s.cfg.CertLifetime, Token: tokenOf(&m, status.Holder)}, now)
 	if err != nil {
 		return wire.Response{}, err
 	}

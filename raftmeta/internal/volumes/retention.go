@@ -53,6 +53,9 @@ func (s *Service) expire(ctx context.Context, sched cfs.Schedule, t cfs.Snapshot
 		return nil
 	}
 	canMark := s.log.Map().Level >= cfs.LevelContainment
+	if time.Unix(0, t.OverdueNS).Sub(r.now) > 2*clustertime.Tolerance { // It is from before a reset.
+		t.OverdueNS = 0
+	}
 	since := r.now
 	if t.OverdueNS != 0 {
 		since = time.Unix(0, t.OverdueNS)

@@ -52,7 +52,7 @@ func newCommand(config admin.Config) *cobra.Command {
 	group("Check the cluster", f.statusCommand(), f.healthCommand(), f.eventsCommand(), f.spaceCommand(), f.benchCommand(), f.forgetCommand(), f.bundleCommand())
 	group("Find and control busy clients", f.topCommand(), f.traceCommand(), f.sessionsCommand("sessions"), f.sessionCommand(), f.limitCommand())
 	group("Manage servers and devices", f.nodesCommand("nodes"), f.nodeCommand(), f.devicesCommand("devices"), f.deviceCommand(),
-		f.voterCommand(), f.groupsCommand(), f.jobCommand(), f.upgradeCommand())
+		f.voterCommand(), f.groupsCommand(), f.jobCommand(), f.upgradeCommand(), f.clockCommand())
 	group("Manage volumes and files", f.volumeCommand(), f.quotaCommand(), f.sharedWritesCommand(), f.scanCommand(), f.journalCommand())
 	group("Protect and repair data", f.snapshotCommand(), f.backupCommand(), f.replicationCommand(), f.redundancyCommand(),
 		f.scrubCommand(), f.fsckCommand(), f.lostCommand())

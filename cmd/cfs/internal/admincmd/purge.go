@@ -37,8 +37,11 @@ not exist, and a pattern with a comma that matches nothing.
 
 With --json, each file is an object on a line of its own, and the last line has the totals.
 
---delete stops at each of these reasons unless --accept names it. All but the first count if they
-applied to a client that could reach PATH within the age.
+Time in which the cluster did not run, or which its clocks skipped, does not count towards the age
+unless --accept names downtime. A listing marks the files that this spares.
+
+--delete stops at each of the other reasons unless --accept names it. All but the first count if
+they applied to a client that could reach PATH within the age.
 `
 
 // purgeCommand returns "cfs admin volume purge".
@@ -84,7 +87,11 @@ func (r *adminRun) purge(dir string, opt admin.PurgeOptions, excluded exclude.Li
 			if r.JSON {
 				return cli.PrintJSONLine(out, map[string]any{"file": file})
 			}
-			_, err := fmt.Fprintf(out, "%s  %10s  %10d  %s\n", file.LastUsed.Format(time.DateOnly), units.Format(file.Bytes), file.UID, printable.Quote(file.Path))
+			line := fmt.Sprintf("%s  %10s  %10d  %s", file.LastUsed.Format(time.DateOnly), units.Format(file.Bytes), file.UID, printable.Quote(file.Path))
+			if file.Risk != "" {
+				line += "  (" + file.Risk + ")"
+			}
+			_, err := fmt.Fprintln(out, line)
 			return err
 		}
 	}
@@ -139,7 +146,13 @@ func printPurge(w io.Writer, result *admin.PurgeResult, excluded exclude.List) e
 	}
 	var reasons []string
 	for _, risk := range result.Risks {
-		lines, reasons = append(lines, fmt.Sprintf("Risk %s: %s.", risk.Reason, risk)), append(reasons, risk.Reason)
+		lines = append(lines, fmt.Sprintf("Risk %s: %s.", risk.Reason, risk))
+		if risk.Reason != use.Downtime.String() {
+			reasons = append(reasons, risk.Reason)
+		}
+	}
+	if result.Spared > 0 {
+		lines = append(lines, fmt.Sprintf("--delete would spare %s of these, unless --accept downtime counts that time.", units.Count(result.Spared, "file")))
 	}
 	if len(reasons) > 0 && !result.Deleted {
 		lines = append(lines, "--delete would need --accept "+strings.Join(reasons, ",")+".")
