@@ -9,8 +9,12 @@ func (t *tx) accessed(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if !ok {
 		return cfs.KindOK
 	}
-	if n.AtimeDue(op.Attr.AtimeNS) {
-		n.AtimeNS = op.Attr.AtimeNS
+	atNS := op.Attr.AtimeNS
+	if t.scope != nil && t.scope.Mode(n.Ino) == cfs.GrantReadOnly {
+		atNS = min(atNS, t.Now) // A reader must not keep the file from a purge by a date in the future.
+	}
+	if n.AtimeDue(atNS) {
+		n.AtimeNS = atNS
 		t.storeInode(n)
 	}
 	res.Attr = n.Attr

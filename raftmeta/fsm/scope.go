@@ -155,6 +155,7 @@ func (s *Scope) ConfineOp(op *cfs.Op, sess cfs.SessionID) cfs.Kind {
 		case mode == cfs.GrantNone && (n == nil || i != &op.Ino || !s.gives(op, n, sess)):
 			*i = NoIno
 		case mode != cfs.GrantReadOnly || i.IsSnapshot() || ops.OnReadOnlyGrant(op) == ops.Allow:
+		case op.Kind == cfs.OpSetAttr && op.Mask == cfs.SetRelatime && s.vw.Level() >= cfs.LevelSafeguards:
 		case ops.OnReadOnlyGrant(op) == ops.Ignore:
 			*i = NoIno // These operations never fail.
 		default:

@@ -57,6 +57,37 @@ func TestGrantConfinesAMount(t *testing.T) {
 	})
 }
 
+func TestReadOnlyGrantRecordsReads(t *testing.T) {
+	withTeams(t, func(ctx context.Context, w *teams) {
+		m, ino := w.newTenant(w.grant(teamGrant())), w.inoAt("/teams/shared/data")
+		atime := func() time.Time {
+			// A purge collects the reads.
+			result, err := w.Admin.Purge(ctx, "/teams/shared", admin.PurgeOptions{OlderThan: time.Hour})
+			w.must(err)
+			if slices.ContainsFunc(result.Risks, func(r admin.PurgeRisk) bool { return r.Reason == "noatime" }) {
+				w.violated("the risks are %+v", result.Risks)
+			}
+			attr, err := w.Admin.Lookup(ctx, "/teams/shared/data")
+			w.must(err)
+			return time.Unix(0, attr.AtimeNS)
+		}
+		w.succeeds(w.steady[0].client.SetAttr(ctx, root, ino, cfs.SetAtime, cfs.Attr{AtimeNS: 1}))
+		time.Sleep(time.Second)
+		start := time.Now()
+		w.succeeds(m.readFile(ctx, w.shared, "data"))
+		if got := atime(); got.Before(start) {
+			w.violated("a read at %v has left the access time %v", start, got)
+		}
+		future := cfs.Attr{AtimeNS: start.AddDate(1, 0, 0).UnixNano()}
+		w.succeeds(m.client.Raw().Submit(ctx, []cfs.Op{{Kind: cfs.OpSetAttr, Ino: ino, Mask: cfs.SetRelatime, Attr: future}}))
+		if got := atime(); got.After(time.Now()) {
+			w.violated("a reader has set the access time to %v", got)
+		}
+		_, err := m.client.SetAttr(ctx, root, ino, cfs.SetAtime, future)
+		w.wantKind("utimes in the read-only volume", err, cfs.ReadOnly)
+	})
+}
+
 func TestNoTicketOpensAMixedStripe(t *testing.T) {
 	withTeams(t, func(ctx context.Context, w *teams) {
 		past, err := w.steady[2].resolve(ctx, "/teams/own/.snapshots/old")

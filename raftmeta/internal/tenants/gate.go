@@ -196,7 +196,7 @@ func (g *Gate) confineUse(r *wirepb.UseReport) (snapshots []cfs.Ino) {
 		return snapshots
 	}
 	for _, v := range g.grant.Volumes {
-		if v.Mode > cfs.GrantReadOnly {
+		if v.Mode > cfs.GrantReadOnly || g.log.Map().Level >= cfs.LevelSafeguards {
 			r.Roots = append(r.Roots, uint64(v.Root))
 		} else { // The state machine ignores the client's access times there.
 			r.ReadOnly = append(r.ReadOnly, uint64(v.Root))
