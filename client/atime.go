@@ -163,7 +163,7 @@ func (n *inode) noteRead(at time.Time, onlyPossible bool) {
 
 func (c *Client) noteRead(a cfs.Attr, at time.Time, onlyPossible bool) {
 	a = c.local.accesses.over(a) // An earlier read counts before its commit too.
-	ns := at.UnixNano()
+	ns := c.sessions.Dates.NS(at)
 	if c.cfg.NoAtime || !a.AtimeDue(ns) || onlyPossible && ns-max(a.AtimeNS, a.CtimeNS) < int64(use.Relatime) {
 		return
 	}

@@ -127,7 +127,7 @@ func copyAgain(err error) bool {
 // copyRows commits what an answer says of [at, end) of the source at to of dst, or the
 // part of it that one command carries, and returns how many bytes that was.
 func (f *File) copyRows(ctx context.Context, dst *File, a *cfs.Answer, at, end, to uint64, mask cfs.SetMask) (uint64, error) {
-	op := cfs.Op{Kind: cfs.OpWrite, Ino: dst.n.ino, Mask: mask | cfs.SetCtime, Attr: cfs.Attr{MtimeNS: time.Now().UnixNano()}}
+	op := cfs.Op{Kind: cfs.OpWrite, Ino: dst.n.ino, Mask: mask | cfs.SetCtime, Attr: cfs.Attr{MtimeNS: f.c.sessions.Dates.NS(time.Now())}}
 	if checked := dst.checkedBytes(to, end-at); checked > 0 && f.c.hasQuotas() {
 		op.CheckQuota, end = true, at+checked
 	}

@@ -30,6 +30,7 @@ func (n *inode) deferAttrs(by loss.Writer, mask cfs.SetMask, a *cfs.Attr, alloca
 		return cfs.Attr{}, false
 	}
 	now := time.Now()
+	change.AtNS = n.c.sessions.Dates.NS(now)
 	n.dirty.Defer(change, &n.attr, n.overlayLocked().Mode, now)
 	n.changedByLocked(by)
 	n.contentAtRisk = n.contentAtRisk || mask&cfs.SetSize != 0

@@ -80,7 +80,7 @@ func (wb *writeBehind) queueCreate(d, n *inode, s *session.Session, by author, o
 	if dir.Nlink >= cfs.MaxDirLinks || d.queued.defaultACL == nil {
 		return a, false
 	}
-	op.AtNS = changeTime(dir.CtimeNS)
+	op.AtNS = wb.changeTime(dir.CtimeNS)
 	op.Exclusive = op.Exclusive || !op.Hold
 	a, acls := createdAttr(&op, &dir, *d.queued.defaultACL, s.ID)
 	a.Volume, _ = d.volumeLocked(0)

@@ -57,7 +57,7 @@ func (wb *writeBehind) queueLink(d, n *inode, by author, op cfs.Op) (a cfs.Attr,
 	if n.gone = false; nameless || n.dirty.HasAttrs() {
 		n.markClosedLocked()
 	}
-	op.Lease, op.AtNS = true, changeTime(d.overlayLocked().CtimeNS, a.CtimeNS)
+	op.Lease, op.AtNS = true, wb.changeTime(d.overlayLocked().CtimeNS, a.CtimeNS)
 	p := newQueuedOp(s, by, op, effect{ino: op.Dir, n: d, isDir: true}, effect{ino: op.Ino, n: n, links: 1})
 	if !wb.push(p, func() bool {
 		return wb.cache.SwapEntry(op.Dir, op.Name, 0, metacache.Entry{Ino: op.Ino, Mode: cfs.ModeRegular})

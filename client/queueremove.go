@@ -47,7 +47,7 @@ func (wb *writeBehind) queueRemoval(d, n *inode, by author, op cfs.Op) bool {
 	}
 	dir := d.overlayLocked()
 	op.Hold = v.held
-	op.AtNS = changeTime(dir.CtimeNS, v.CtimeNS)
+	op.AtNS = wb.changeTime(dir.CtimeNS, v.CtimeNS)
 	p := newQueuedOp(s, by, op, effect{ino: op.Dir, n: d, isDir: true}, v.effect())
 	if p.Victim = op.Ino; v.IsDir() {
 		p.effects[0].links = -1

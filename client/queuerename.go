@@ -71,7 +71,7 @@ func (wb *writeBehind) queueRename(from, to, n *inode, by author, op cfs.Op, mov
 	if !from.mayQueueLocked(s) || !to.mayQueueLocked(s) || !to.mayQueueClaimLocked(&op) {
 		return 0, false
 	}
-	op.AtNS = changeTime(op.AtNS, from.overlayLocked().CtimeNS, to.overlayLocked().CtimeNS)
+	op.AtNS = wb.changeTime(op.AtNS, from.overlayLocked().CtimeNS, to.overlayLocked().CtimeNS)
 	p := newQueuedOp(s, by, op, effect{ino: op.Dir, n: from, isDir: true})
 	queued := &p.Ops[0]
 	if p.Renamed = moved.Ino; from != to {

@@ -108,7 +108,9 @@ func (n *inode) entryChangedLocked(links int, at int64) {
 
 // changeTime returns the timestamp for a queued change to inodes with the given ctimes. It is later
 // than all of them, even if they come from a clock that is ahead of this one.
-func changeTime(ctimes ...int64) int64 { return max(time.Now().UnixNano(), slices.Max(ctimes)+1) }
+func (c *core) changeTime(ctimes ...int64) int64 {
+	return max(c.sessions.Dates.NS(time.Now()), slices.Max(ctimes)+1)
+}
 
 // queueableAttrs are the attributes of a directory whose changes may be queued.
 const queueableAttrs = dirty.Deferrable &^ (cfs.SetSize | cfs.SetKillPriv)
@@ -194,7 +196,7 @@ func (wb *writeBehind) setAttr(ctx context.Context, cred cfs.Cred, d *inode, mas
 		return out, false, nil
 	}
 	dir := d.overlayLocked()
-	op := cfs.Op{Kind: cfs.OpSetAttr, Ino: d.ino, Lease: true, Mask: mask, Attr: *a, AtNS: changeTime(dir.CtimeNS)}
+	op := cfs.Op{Kind: cfs.OpSetAttr, Ino: d.ino, Lease: true, Mask: mask, Attr: *a, AtNS: wb.changeTime(dir.CtimeNS)}
 	p := newQueuedOp(s, by, op, effect{ino: d.ino, n: d, isDir: true})
 	if !wb.push(p, func() bool { wb.cache.InvalidateValues(d.ino); return true }) {
 		return out, false, nil

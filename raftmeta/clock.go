@@ -25,3 +25,11 @@ func (n *Node) timeStatus() *wirepb.ClusterTime {
 	r := n.clock.Read()
 	return &wirepb.ClusterTime{NowNs: r.Time.UnixNano(), Agreed: r.Agreed, StateLeadNs: int64(r.StateLead)}
 }
+
+// trustedTimeNS returns the cluster's time, or 0 while that is in doubt.
+func (n *Node) trustedTimeNS() int64 {
+	if r := n.clock.Read(); r.Distrust() == nil {
+		return r.Time.UnixNano()
+	}
+	return 0
+}

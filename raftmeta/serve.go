@@ -277,7 +277,7 @@ func (n *Node) sessionBeat(ctx context.Context, ls *leaderState, m *wirepb.Heart
 	}
 	return &wirepb.HeartbeatReply{
 		Space: grant, Share: wire.RateLimitToPB(share), Epoch: epoch, LeaseMs: uint32(n.cfg.LeaseTime.Milliseconds()), Absence: absence,
-		Breaks: breaks, Now: wire.LeaderTimeToPB(n.leaderTime()),
+		Breaks: breaks, Now: wire.LeaderTimeToPB(n.leaderTime()), TimeNs: n.trustedTimeNS(),
 	}, nil
 }
 

@@ -8759,6 +8759,7 @@ type HeartbeatReply struct {
 	Index         uint64                 `protobuf:"varint,10,opt,name=index,proto3" json:"index,omitempty"`                                  // of the log, which the leader had applied when the heartbeat arrived
 	Breaks        *Breaks                `protobuf:"bytes,11,opt,name=breaks,proto3" json:"breaks,omitempty"`                                 // the session was not admitted; its client must handle these and ask again
 	Now           *LeaderTime            `protobuf:"bytes,12,opt,name=now,proto3" json:"now,omitempty"`                                       // from which the client derives the deadlines of commands
+	TimeNs        int64                  `protobuf:"fixed64,20,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`                 // the cluster's time, for the dates of files; 0 while that is in doubt
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8875,6 +8876,13 @@ func (x *HeartbeatReply) GetNow() *LeaderTime {
 		return x.Now
 	}
 	return nil
+}
+
+func (x *HeartbeatReply) GetTimeNs() int64 {
+	if x != nil {
+		return x.TimeNs
+	}
+	return 0
 }
 
 // Loss reports changes that a client has accepted and could not commit.
@@ -13607,7 +13615,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x12\n" +
 	"\x04slot\x18\x02 \x01(\rR\x04slot\x12\x1d\n" +
 	"\n" +
-	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\"\xaf\x03\n" +
+	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\"\xc8\x03\n" +
 	"\x0eHeartbeatReply\x12\x1f\n" +
 	"\vmap_version\x18\x01 \x01(\x04R\n" +
 	"mapVersion\x12\x1f\n" +
@@ -13623,7 +13631,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05index\x18\n" +
 	" \x01(\x04R\x05index\x12-\n" +
 	"\x06breaks\x18\v \x01(\v2\x15.claudefs.wire.BreaksR\x06breaks\x12+\n" +
-	"\x03now\x18\f \x01(\v2\x19.claudefs.wire.LeaderTimeR\x03now\"\xce\x01\n" +
+	"\x03now\x18\f \x01(\v2\x19.claudefs.wire.LeaderTimeR\x03now\x12\x17\n" +
+	"\atime_ns\x18\x14 \x01(\x10R\x06timeNs\"\xce\x01\n" +
 	"\x04Loss\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05files\x18\x02 \x01(\x04R\x05files\x12\x14\n" +

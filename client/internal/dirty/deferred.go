@@ -1,6 +1,7 @@
 package dirty
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -32,6 +33,8 @@ type Change struct {
 	To   *cfs.Attr
 	// Allocate is the number of bytes from offset 0 that the change also allocates.
 	Allocate uint64
+	// AtNS is the date of the change, or 0 for the time at which it is deferred.
+	AtNS int64
 }
 
 func (f *File) shrinks(c Change, committed *cfs.Attr) bool {
@@ -69,7 +72,7 @@ func (f *File) Defer(c Change, committed *cfs.Attr, mode uint32, now time.Time) 
 		a.since = now
 	}
 	a.pending.allocated = max(a.pending.allocated, c.Allocate)
-	a.pending.Add(c.Mask, c.To, mode, now.UnixNano())
+	a.pending.Add(c.Mask, c.To, mode, cmp.Or(c.AtNS, now.UnixNano()))
 	if c.Mask&(cfs.SetSize|cfs.SetMtime|cfs.SetMtimeNow) != 0 {
 		// It is newer than the writes, so stat must show it even while they are dirty.
 		f.mtimeNS = a.pending.attr.MtimeNS

@@ -63,6 +63,7 @@ func (m *Manager) Heartbeat() error {
 	if err != nil {
 		return err
 	}
+	m.Dates.note(reply.TimeNs, sent)
 	if now := reply.Now; now != nil {
 		m.clock.Store(&clockReading{cfs.LeaderTime{Term: now.Term, NS: now.Ns}, time.Now()})
 	}

@@ -106,6 +106,7 @@ type Hooks struct {
 type Manager struct {
 	*Conn
 	Leases  *Leases
+	Dates   Dates
 	Gateway atomic.Pointer[wirepb.Gateway] // announced in heartbeats, unless nil
 
 	// The state of the cluster as of the last heartbeat.
@@ -131,10 +132,12 @@ type Manager struct {
 
 // NewManager returns a Manager that needs Open or Resume. A nil boot is CLOCK_BOOTTIME.
 func NewManager(c *Conn, boot func() int64, hooks Hooks) *Manager {
-	return &Manager{
+	m := &Manager{
 		Conn: c, Leases: newLeases(boot), hooks: hooks, commands: make(chan struct{}, maxCommands), opening: ctxsync.NewMutex(),
 		finalEnded: make(chan struct{}),
 	}
+	m.Dates.boot = m.Leases.Now
+	return m
 }
 
 // Resume makes a saved session the current one.
