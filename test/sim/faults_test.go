@@ -190,10 +190,24 @@ func (t target) cutPowerAtSync() func() {
 	}
 }
 
+// jumpClock steps a mount's clock far, or a server's a little. It steps one server's far if the
+// others can outvote it.
 func (t target) jumpClock() func() {
 	jump, clock := t.rng.Int64N(int64(time.Minute))-int64(30*time.Second), &t.clockJumps[t.server.Config.NodeID]
+	end := func() {}
+	switch kind := t.rng.IntN(3); {
+	case kind == 0:
+		jump, clock = int64(farStep(t.rng)), &t.anyMount(t.rng).clockJump
+	case kind == 1 && len(t.Addrs) >= 3 && !t.farClock.Swap(true):
+		jump = int64(farStep(t.rng))
+		// The leader must hear of the correction before the next step.
+		end = func() { time.AfterFunc(time.Second, func() { t.farClock.Store(false) }) }
+	}
 	clock.Add(jump)
-	return func() { clock.Add(-jump) }
+	return func() {
+		clock.Add(-jump)
+		end()
+	}
 }
 
 // everyone returns the machines to cut a server off from. If no other server can take over, that

@@ -45,6 +45,7 @@ type mount struct {
 	// staysStopped is set if nothing clears its losses after a failed step.
 	staysStopped bool
 	lastJob      *orderJob // runs just before the fault "client crash"; may be nil
+	clockJump    atomic.Int64
 }
 
 func (s *site) newMount() *mount { return s.newMountWith(client.Config{}) }
@@ -70,6 +71,7 @@ func (s *site) through(proxy *testcluster.Proxy) connector {
 func (s *site) connect(start connector, cfg client.Config) *mount {
 	m := &mount{site: s, name: fmt.Sprint(s.name, "/client-", len(s.world.Machines())+1)}
 	cfg.Name = m.name
+	cfg.ClockJump = func() time.Duration { return time.Duration(m.clockJump.Load()) }
 	log := cmp.Or(cfg.Logger, s.world.Log.With("at", m.name))
 	cfg.Logger = slog.New(slog.NewMultiHandler(lossWatcher{lossRecord: &m.losses}, log.Handler()))
 	if w := clientsize.For(cmp.Or(s.ClientMemory, smallClient), 4); cfg.MemoryBytes == 0 {

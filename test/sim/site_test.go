@@ -32,7 +32,8 @@ type site struct {
 	disks   fullDisks
 
 	clockJumps [8]atomic.Int64 // by node ID
-	rowTimes   [8]atomic.Int64 // the same; see plan.RowTime
+	farClock   atomic.Bool     // a fault has stepped a server's clock by more than the tolerance
+	rowTimes   [8]atomic.Int64 // by node ID; see plan.RowTime
 	// weakServer has the one device that faults may damage, so that no data is beyond repair.
 	weakServer *testcluster.Server
 	snapshots  map[string]tree
