@@ -103,11 +103,12 @@ func (m *Machine) Apply(kv KV, index uint64, stampNS int64, cmd *cfs.Command) (*
 		}
 	}
 	t.journal.begin()
-	reply := &cfs.Reply{Index: index}
+	stamp, reply := t.stamp, &cfs.Reply{Index: index}
 	reply.Kind, reply.Failed = t.run(cmd, reply)
 	if reply.Kind != cfs.KindOK {
 		t.Rollback() // nothing of a failed command remains
 		t.forgetFeatures()
+		t.stamp = stamp // cfs.OpResetTime changes it
 		reply.Results = nil
 	}
 	if sess != nil && reply.Kind != cfs.Absent && !NeedsLockRecall(cmd, reply) {

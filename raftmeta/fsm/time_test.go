@@ -88,3 +88,13 @@ func TestNoJumpOrResetRevivesARevokedKey(t *testing.T) {
 	want(3, true)
 	h.wantSound()
 }
+
+func TestFailedResetLeavesTheTime(t *testing.T) {
+	h, _ := newTimeHarness(t)
+	ahead := h.now
+	h.now -= dayNS
+	reply := h.apply(&cfs.Command{Ops: []cfs.Op{{Kind: cfs.OpResetTime}, {Kind: cfs.OpCreateSnapshot, Ino: 12345, Name: "s"}}})
+	if now, err := TimeNS(h.kv); reply.Kind == cfs.KindOK || reply.Failed != 1 || err != nil || now < ahead {
+		t.Errorf("the time has moved by %v after %+v: %v", time.Duration(now-ahead), reply, err)
+	}
+}
