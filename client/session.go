@@ -58,6 +58,7 @@ func (c *Client) report(req *wirepb.Heartbeat, withOpens bool) {
 	req.LazyDirTimes, req.Activity, req.Overtaking = c.cfg.LazyDirTimes, c.stats.activity.report(), c.overtaking.isSet()
 	req.Use = c.use.report()
 	req.StoppedJobs = uint32(c.ledger.StoppedJobs())
+	req.FailedPaths = wire.FailedPathsToPB(c.conn.Data.FailedPaths(), c.conn.Meta.FailedPaths())
 	c.recording.heartbeat(&c.core, req)
 	req.Loss, req.MappedFiles = c.salvage.report.next(withOpens), c.mappedWrites.report(time.Now())
 	if req.Unreachable = c.stripes.Unreachable(); withOpens {

@@ -110,8 +110,12 @@ func TestOneFailedPathDisturbsNothing(t *testing.T) {
 					}
 				}
 				got := status()
-				names := func(w string) bool { return strings.Contains(w, simnet.AddrIn(ip, network)+":") }
-				if got.Health.State != admin.Healthy || s != nil && !slices.ContainsFunc(got.Health.Warnings, names) {
+				failed := ip
+				if s == nil { // The client names the servers' addresses.
+					failed = leader.Machine.IP
+				}
+				names := func(w string) bool { return strings.Contains(w, simnet.AddrIn(failed, network)+":") }
+				if got.Health.State != admin.Healthy || !slices.ContainsFunc(got.Health.Warnings, names) {
 					t.Errorf("%s: %s, %q, %q", at, got.Health.State, got.Health.Problems, got.Health.Warnings)
 				}
 				heal()
@@ -146,5 +150,27 @@ func TestServerIsUpWithoutItsMainAddress(t *testing.T) {
 				t.Fatal("the client sends the server no shards")
 			}
 		}
+	})
+}
+
+func TestClientWithoutTheMainNetwork(t *testing.T) {
+	simhost.Run(t, 1, func(t *testing.T, w *simhost.World) {
+		c := testcluster.New(t, testcluster.Options{World: w, Servers: 3, TLS: true, Networks: true})
+		host, err := c.Enrol(t.Context(), cfs.RoleClient)
+		posixcheck.Must(t, err)
+		defer w.Net.Unplug(host.Machine.IP, 0)()
+		cfg := host.ClientConfig(client.Config{})
+		cfg.Servers = []string{simnet.AddrIn(c.Servers[2].Machine.IP, 1) + ":9400"}
+		cl, err := client.New(t.Context(), cfg)
+		posixcheck.Must(t, err)
+		defer cl.Close(within(time.Minute))
+		f, _, err := cl.Tmpfile(t.Context(), cfs.Cred{}, cfs.RootIno, 0o600, true, os.O_RDWR)
+		posixcheck.Must(t, err)
+		_, err = f.Write(t.Context(), make([]byte, 1<<20), 0)
+		posixcheck.Must(t, err)
+		began := time.Now()
+		posixcheck.Must(t, f.Sync(within(10*time.Second)))
+		t.Log("the first sync took", time.Since(began))
+		posixcheck.Must(t, f.Close(t.Context()))
 	})
 }

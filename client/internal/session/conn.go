@@ -63,6 +63,7 @@ type Conn struct {
 // NewConn returns a Conn whose requests are retried until ctx ends. It dials on demand.
 func NewConn(ctx context.Context, cfg Config) *Conn {
 	c := &Conn{ctx: ctx, cfg: cfg, log: cfg.Logger}
+	c.cfg.Dial.Directory = &wire.Directory{} // The pool for shards may reach no main address.
 	c.Maps.Fetch = c.fetchMap
 	c.Maps.OnUpdate = func(prev, next *cfs.Map) { c.applyRevocations(prev.Revoked, next.Revoked) }
 	c.openPools()
