@@ -64,7 +64,8 @@ const (
 	// LevelContainment gives each command one small budget for deleting rows. It adds fences of single
 	// users, deadlines of commands, services, Lock.Flock and CreatedIno.
 	LevelContainment
-	// LevelSafeguards adds claims that outlast the removal of their name.
+	// LevelSafeguards adds claims that outlast the removal of their name, OpResetTime, the record of
+	// outages, and access times under read-only grants.
 	LevelSafeguards
 
 	// MaxLevel is the highest level that this build supports.

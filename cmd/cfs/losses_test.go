@@ -3,6 +3,7 @@ package main
 import (
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/claudefs/claudefs/internal/mountinfo"
 )
@@ -16,7 +17,9 @@ func TestLostPathsAreLocalAndPrintable(t *testing.T) {
 	}
 	var out strings.Builder
 	l := mountLosses{Mount: "/mnt", LostFiles: []lostFile{{Path: "/mnt/a\x1b[2J\nb", RecoveryFile: "/saved/\xff"}}}
-	if err := l.print(&out); err != nil || strings.ContainsAny(out.String(), "\x1b\xff") || strings.Count(out.String(), "\n") != 3 {
+	err := l.print(&out)
+	isPrintable := utf8.ValidString(out.String()) && !strings.Contains(out.String(), "\x1b")
+	if err != nil || !isPrintable || strings.Count(out.String(), "\n") != 3 {
 		t.Errorf("printed %q: %v", out.String(), err)
 	}
 }
