@@ -24,7 +24,7 @@ mode_t cfs_begin_create(vfs_handle_struct *handle, mode_t *mode, mode_t widest)
 static NTSTATUS inherit_from(vfs_handle_struct *handle, files_struct *dir, files_struct *fsp)
 {
 	struct cfs_share *share = cfs_share(handle);
-	bool is_directory = fsp->fsp_flags.is_directory;
+	bool is_directory = S_ISDIR(fsp->fsp_name->st.st_ex_mode);
 	struct security_descriptor *parent, *sd;
 	struct dom_sid owner, group;
 	NTSTATUS status;
@@ -69,6 +69,26 @@ void cfs_inherit_windows_acl(vfs_handle_struct *handle, files_struct *fsp)
 	if (!NT_STATUS_IS_OK(status)) {
 		DBG_WARNING("claudefs: %s cannot inherit a Windows ACL: %s\n", fsp_str_dbg(fsp),
 			    nt_errstr(status));
+	}
+	TALLOC_FREE(frame);
+}
+
+void cfs_inherit_before_rename(vfs_handle_struct *handle, files_struct *dir,
+			       const struct smb_filename *name)
+{
+	struct smb_filename *created;
+	TALLOC_CTX *frame;
+	NTSTATUS status;
+
+	if (!cfs_share(handle)->may_inherit) {
+		return;
+	}
+	frame = talloc_stackframe();
+	status = synthetic_pathref(frame, dir, name->base_name, NULL, NULL, 0, 0, &created);
+	/* Another user may have replaced the name. cfs_inherit_windows_acl follows in any case. */
+	if (NT_STATUS_IS_OK(status) && S_ISDIR(created->st.st_ex_mode) &&
+	    cfs_is_user(handle, created->st.st_ex_uid)) {
+		(void)inherit_from(handle, dir, created->fsp);
 	}
 	TALLOC_FREE(frame);
 }

@@ -31,6 +31,7 @@ struct cfs_share {
 
 	/* These describe the running request. */
 	bool share_sets_mode;  /* a new file's mode comes from smb.conf, and not from the client */
+	bool may_inherit;      /* an open is running whose new file would inherit a Windows ACL */
 	bool inheriting;       /* the module itself is setting a new file's Windows ACL */
 	bool keeps_stored_acl; /* see cfs_fsetxattr */
 	/* The last translation of a POSIX ACL. It is only compared, and may have been freed. */
@@ -208,6 +209,13 @@ mode_t cfs_begin_create(vfs_handle_struct *handle, mode_t *mode, mode_t widest);
 
 /* Gives a new file the inheritable entries of its directory's stored Windows ACL. */
 void cfs_inherit_windows_acl(vfs_handle_struct *handle, files_struct *fsp);
+
+/*
+ * From Samba 4.22, a new directory has a temporary name until it is complete. This lets it inherit
+ * before its rename, so that no client finds it without its ACL.
+ */
+void cfs_inherit_before_rename(vfs_handle_struct *handle, files_struct *dir,
+			       const struct smb_filename *name);
 
 /*
  * acl_xattr shows three inheritable entries for a directory that has none. This reports whether fsp

@@ -57,6 +57,7 @@ int cfs_renameat(vfs_handle_struct *handle, files_struct *src_dir, const struct 
 	if (src->twrp != 0 || dst->twrp != 0) {
 		return cfs_fail(EROFS);
 	}
+	cfs_inherit_before_rename(handle, src_dir, src);
 	return SMB_VFS_NEXT_RENAMEAT(handle, src_dir, src, dst_dir, dst, how);
 }
 #else
