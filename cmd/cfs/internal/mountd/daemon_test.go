@@ -115,11 +115,11 @@ func TestExitingDaemonSparesTheNextMountOfItsNumber(t *testing.T) {
 	defer d.client.Close(t.Context())
 	var exiting *mountLock
 	cfg := d.fuseConfig()
-	takeLock := cfg.OnMount
-	cfg.OnMount = func(dev string) {
+	takeLock := cfg.Observer.Mounted
+	cfg.Observer = onMount(func(dev string) {
 		exiting, _ = holdMountLock(strings.Replace(dev, ":", "-", 1))
 		takeLock(dev)
-	}
+	})
 	server, err := fuse.Mount(cfg)
 	if err != nil {
 		t.Fatal(err)
