@@ -46,9 +46,6 @@ type Identity struct {
 	// Admin asks for one of the connections that a server reserves for administration. The server
 	// ignores it if the certificate is a client's or a gateway's.
 	Admin bool
-
-	route  *Route // as in the hello
-	locate string
 }
 
 // connKind is what a client asks for in its hello.
@@ -110,7 +107,7 @@ func helloToPB(id Identity, maxInFlight int) *wirepb.Hello {
 		ClusterId: id.ClusterID, NodeId: uint32(id.NodeID), Features: features,
 		Name: validUTF8(id.Name[:min(len(id.Name), maxHelloName/2)]), MaxInFlight: uint32(maxInFlight),
 		MasterKey: fingerprintToPB(id.MasterKey), PreviousMasterKey: fingerprintToPB(id.PreviousMasterKey),
-		Admin: id.Admin, Route: routeToPB(id.route), Locate: id.locate,
+		Admin: id.Admin,
 	}
 }
 
@@ -211,8 +208,9 @@ func connFrame(op Op, flags uint16, body proto.Message) ([]byte, error) {
 }
 
 // greet performs the client's side of the hello exchange, until ctx ends.
-func greet(ctx context.Context, nc net.Conn, r *frameReader, own Identity, kind connKind, relayTo string) (*Peer, error) {
+func greet(ctx context.Context, nc net.Conn, r *frameReader, own Identity, dir *Directory, kind connKind, relayTo string) (*Peer, error) {
 	hello := helloToPB(own, 0)
+	dir.ask(hello)
 	hello.Serial, hello.Optional, hello.Relay = kind == connSerial, kind == connOptional, relayTo
 	frame, err := connFrame(OpHello, 0, hello)
 	if err != nil {

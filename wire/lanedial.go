@@ -104,7 +104,7 @@ func (p *Pool) locate(addr string, cause error) *Peer {
 // askGuide asks a server for the route of a main address, and adds it to the directory.
 func (p *Pool) askGuide(guide, addr string) *Peer {
 	cfg := p.cfg
-	cfg.Hello.locate, cfg.DialTimeout = addr, locateTimeout
+	cfg.Directory, cfg.DialTimeout = &Directory{Own: p.cfg.Directory.Own, locate: addr}, locateTimeout
 	c, err := dialConn(p.ctx, guide, cfg, connOptional)
 	if err != nil {
 		return nil

@@ -90,6 +90,8 @@ type Directory struct {
 	// Own returns the route of this process, or nil if it has only one address. It is nil in a
 	// client.
 	Own func() *Route
+	// locate is the main address whose route the hellos ask for. It is set only for one dial.
+	locate string
 
 	mu      sync.Mutex
 	routes  map[string]*Route // by main address; at most maxPoolAddrs
@@ -99,7 +101,7 @@ type Directory struct {
 }
 
 func (d *Directory) own() *Route {
-	if d == nil || d.Own == nil {
+	if d.Own == nil {
 		return nil
 	}
 	return d.Own()
@@ -157,6 +159,13 @@ func (d *Directory) nextGuide() (guide string, inUse bool) {
 	guide = d.guides[0]
 	d.guides = append(d.guides[1:], guide)
 	return guide, d.inUse
+}
+
+// ask adds this process's route and its question to the hello of a dial. d may be nil.
+func (d *Directory) ask(hello *wirepb.Hello) {
+	if d != nil {
+		hello.Route, hello.Locate = routeToPB(d.own()), d.locate
+	}
 }
 
 // answer adds routes to a server's hello, and records that of the authenticated peer.

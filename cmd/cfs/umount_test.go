@@ -16,7 +16,6 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/mountd"
-	"github.com/claudefs/claudefs/fuse"
 	"github.com/claudefs/claudefs/internal/mountinfo"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
@@ -36,9 +35,11 @@ func (s *server) freeze(t *testing.T) (thaw func()) {
 	return thaw
 }
 
-func requireUnmounted(t *testing.T, dev string) {
+// requireUnmounted checks the place too, because another test's mount may reuse the number at once.
+func requireUnmounted(t *testing.T, point, dev string) {
 	t.Helper()
-	if mounted, err := fuse.Mounted(dev); err != nil || mounted {
+	m, found, err := mountinfo.At(point)
+	if mounted := found && m.Dev == dev; err != nil || mounted {
 		t.Fatalf("still mounted: %v, %v", mounted, err)
 	}
 }
@@ -73,7 +74,7 @@ func TestUmountWithServersDown(t *testing.T) {
 		thaw := s.freeze(t)
 		// The command must return without reaching its timeout.
 		mustRun(t, "cfs", "umount", "--timeout", "1h", link+"/")
-		requireUnmounted(t, dev)
+		requireUnmounted(t, point, dev)
 		thaw()
 		ends(t, daemon, log, 0)
 	})
@@ -100,7 +101,7 @@ func TestUmountWithServersDown(t *testing.T) {
 		if err != nil || wait == nil {
 			t.Fatalf("Unmount found no daemon: %v", err)
 		}
-		requireUnmounted(t, dev)
+		requireUnmounted(t, point, dev)
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
 		if err := wait(ctx); !errors.Is(err, cfs.Timeout) || !strings.Contains(err.Error(), "not committed") {
