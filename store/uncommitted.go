@@ -68,7 +68,10 @@ type uncommittedWrites struct {
 	file      hintFile
 	tolerated int64         // see toleratedBytes
 	saveNow   chan struct{} // one token
-	stored    []byte        // the file's content; only saveUncommitted uses it
+
+	// Only saveUncommittedOnce uses these.
+	stored  []byte // the file's content
+	failing bool   // the last write has failed
 
 	mu        sync.Mutex
 	runs      []*trackedRun
@@ -211,24 +214,38 @@ func (s *Store) checkCommits(ctx context.Context, d *device) {
 // saveUncommitted keeps a device's file current, until ctx ends. It runs apart from checkCommits,
 // because uncommitted writes pile up just when the leader does not respond.
 func (s *Store) saveUncommitted(ctx context.Context, d *device) {
-	u, failing := d.uncommitted, false
 	for {
 		select {
-		case <-u.saveNow:
+		case <-d.uncommitted.saveNow:
+			s.saveUncommittedOnce(d)
 		case <-ctx.Done():
 			return
 		}
-		content := u.beginSave(d.guard.limit(d.log.Stats()))
-		if bytes.Equal(content, u.stored) {
-			continue
-		}
-		err := u.file.write(content)
-		if err == nil {
-			u.stored = content
-		} else if !failing {
-			s.cfg.Logger.Warn("cannot store the list of uncommitted writes; after a restart, reclaim may ask for approval",
-				"device", d.id.String(), "err", err)
-		}
-		failing = err != nil
 	}
+}
+
+// SaveUncommitted records the puts that have arrived while the server was stopping. Without it,
+// reclaim may ask for approval after the next start. Mend and all requests must have ended.
+func (s *Store) SaveUncommitted() {
+	for _, id := range s.Devices() {
+		if d := s.find(id); d != nil {
+			s.saveUncommittedOnce(d)
+		}
+	}
+}
+
+func (s *Store) saveUncommittedOnce(d *device) {
+	u := d.uncommitted
+	content := u.beginSave(d.guard.limit(d.log.Stats()))
+	if bytes.Equal(content, u.stored) {
+		return
+	}
+	err := u.file.write(content)
+	if err == nil {
+		u.stored = content
+	} else if !u.failing {
+		s.cfg.Logger.Warn("cannot store the list of uncommitted writes; after a restart, reclaim may ask for approval",
+			"device", d.id.String(), "err", err)
+	}
+	u.failing = err != nil
 }

@@ -5,6 +5,7 @@ import (
 	"os"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -17,7 +18,8 @@ import (
 )
 
 // serve runs a new store with a data directory while use runs. put stores a shard as a client does.
-func (f *guardFixture) serve(dir string, use func(put func(cfs.StripeID))) {
+// The lastPuts arrive when the background work has ended.
+func (f *guardFixture) serve(dir string, use func(put func(cfs.StripeID)), lastPuts ...cfs.StripeID) {
 	f.registry = prometheus.NewRegistry()
 	f.store = store.New(store.Config{
 		Node: 1, Devices: f.members[1].logs, Arena: f.members[1].arena, Ask: f.ask, Map: f.takeMap, ScrubDir: dir,
@@ -33,15 +35,21 @@ func (f *guardFixture) serve(dir string, use func(put func(cfs.StripeID))) {
 	group.Go(func() { _ = server.Serve(ln) })
 	group.Go(func() { f.store.Mend(ctx) })
 	data := make([]byte, guardShardBytes)
-	use(func(id cfs.StripeID) {
+	put := func(id cfs.StripeID) {
 		req := &wirepb.PutShard{Device: uint32(dev(1, 0)), Pg: uint32(clusterPG), Epoch: 1, Key: key(id, 0), Crcs: ec.BlockCRCs(nil, id, 0, 0, data)}
-		_, err := pool.Call(ctx, ln.Addr().String(), wire.OpPutShard, req, [][]byte{data}, &wirepb.Empty{}, nil)
+		_, err := pool.Call(f.t.Context(), ln.Addr().String(), wire.OpPutShard, req, [][]byte{data}, &wirepb.Empty{}, nil)
 		f.must(err)
-	})
+	}
+	use(put)
 	cancel()
+	synctest.Wait()
+	for _, id := range lastPuts {
+		put(id)
+	}
 	f.must(pool.Close())
 	f.must(server.Close())
 	group.Wait()
+	f.store.SaveUncommitted()
 }
 
 func TestReclaimAfterRestartWithUncommittedShards(t *testing.T) {
@@ -75,6 +83,16 @@ func TestReclaimAfterRestartWithUncommittedShards(t *testing.T) {
 		if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 			t.Errorf("the data directory has %v, %v", left, err)
 		}
+	})
+	runInBubble(t, "puts have arrived during the stop", func(t *testing.T) {
+		f, dir := newGuardFixture(t, 0), t.TempDir()
+		f.table.floors[1] = 0
+		var late []cfs.StripeID
+		for i := range shards {
+			late = append(late, guardStripe(i))
+		}
+		f.serve(dir, func(func(cfs.StripeID)) {}, late...)
+		f.serve(dir, func(func(cfs.StripeID)) { f.reclaim(shards, 0) })
 	})
 	runInBubble(t, "the table lacks committed stripes", func(t *testing.T) {
 		f, dir := start(t)
