@@ -40,6 +40,22 @@ func (f *File) OpenedBy(w loss.Writer) {
 	n.countHandleLocked(f.use, 1)
 }
 
+// WritingFor names another writer than the handle's opener, such as a job that has inherited the
+// descriptor. The changes until done is called belong to both.
+func (f *File) WritingFor(w loss.Writer) (done func()) {
+	n, use := f.n, fileUse{w, true}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	// It counts as a handle meanwhile, so that a commit cannot prune it before its change is there.
+	n.userLocked(use).handles++
+	return func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		u := n.userLocked(use)
+		u.handles, u.upTo = max(u.handles-1, 0), n.dirty.Mark()
+	}
+}
+
 func (n *inode) countHandleLocked(use fileUse, by int) {
 	n.userLocked(use).handles += by
 	if use.Writes {

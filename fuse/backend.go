@@ -95,6 +95,7 @@ type file interface {
 	Seek(ctx context.Context, off uint64, whence int) (uint64, error)
 	MayRead()
 	OpenedBy(loss.Writer)
+	WritingFor(loss.Writer) (done func())
 }
 
 // directory is a listing in cookie order; see client.DirStream.

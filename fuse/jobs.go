@@ -131,3 +131,17 @@ func (h *openFile) noteOpener(r *request) {
 	}
 	h.file.OpenedBy(h.opener)
 }
+
+// noteWriter adds the caller to the file's writers, if it belongs to another job than the handle's
+// opener. It must be called before the change, and done after it.
+func (h *openFile) noteWriter(r *request) (done func()) {
+	w := r.caller().Writer()
+	// Root in the opener's group works for it, as a thread of Samba does.
+	actsForOpener := w.User == cfs.UserOf(0) || w.User == h.opener.User
+	isOpeners := actsForOpener && w.InSameGroup(h.opener)
+	// So does a thread of the kernel, which has no group.
+	if isOpeners || w.Group == 0 {
+		return func() {}
+	}
+	return h.file.WritingFor(w)
+}

@@ -155,7 +155,7 @@ func (c *lossControl) files() (files []mountctl.LostFile, omitted bool) {
 			_, incomplete := fs.ledger.Incomplete(n.Ino)
 			files = append(files, mountctl.LostFile{
 				Path: loss.Path(pathBelow(root, string(n.Path))), Copy: n.Copy,
-				Refused: fs.ledger.CheckFile(n.Ino) != nil, Incomplete: incomplete,
+				Refused: fs.ledger.CheckFile(n.Ino) != nil, Incomplete: incomplete, OnlyIfMapped: n.OnlyIfMapped,
 			})
 		}
 	}

@@ -195,6 +195,7 @@ func (s *Server) reportLosses(ctx context.Context, cfg Config, event string, los
 	ctx, cancel := context.WithTimeout(ctx, namingTimeout)
 	defer cancel()
 	log, ledger := s.log.With("mountpoint", s.point), s.fs.ledger
+	defer s.reportMappable(ctx, cfg, lost.Mappable) // Certain losses have the time first.
 	// The log has no paths, so the files of earlier losses need theirs again too.
 	current := slices.Concat(lostLocks, lost.LostInodes)
 	inodes := slices.Concat(current, ledger.Files(cfs.AnyUser))
@@ -253,4 +254,16 @@ func pathBelow(root, full string) string {
 		return path.Join("/", rest)
 	}
 	return strings.TrimPrefix(full, "/")
+}
+
+// reportMappable logs and lists the files that may have lost stores through a mapping.
+func (s *Server) reportMappable(ctx context.Context, cfg Config, files []cfs.Ino) {
+	if len(files) == 0 {
+		return
+	}
+	root := cfg.Client.Path(ctx, cmp.Or(cfg.Root, cfs.RootIno))
+	for n, full := range pathsOf(ctx, cfg.Client, files[:min(len(files), maxLossesNamed)]) {
+		s.fs.ledger.AddNote(loss.Note{Ino: files[n], Path: loss.Path(full), OnlyIfMapped: true})
+		s.log.Warn("unsynced stores were lost if the file was mapped", "mountpoint", s.point, "path", pathBelow(root, full))
+	}
 }

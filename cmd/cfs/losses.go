@@ -63,9 +63,10 @@ type stoppedJob struct {
 
 type lostFile struct {
 	Path         string `json:"path"`
-	RecoveryFile string `json:"recovery_file"` // empty if there is none
-	Refused      bool   `json:"refused"`       // its fsync, rename and link fail
-	Incomplete   bool   `json:"incomplete"`    // its reads and writes fail too
+	RecoveryFile string `json:"recovery_file"`  // empty if there is none
+	Refused      bool   `json:"refused"`        // its fsync, rename and link fail
+	Incomplete   bool   `json:"incomplete"`     // its reads and writes fail too
+	OnlyIfMapped bool   `json:"only_if_mapped"` // it has lost nothing unless a program had mapped it
 }
 
 // clearedLosses is one mount in the result of "cfs losses clear".
@@ -214,7 +215,7 @@ func listLosses(dir *os.File, m mountinfo.Mount) (mountLosses, error) {
 		l.StoppedJobs = append(l.StoppedJobs, job)
 	}
 	for _, f := range files.Files {
-		l.LostFiles = append(l.LostFiles, lostFile{localPath(m, string(f.Path)), string(f.Copy), f.Refused, f.Incomplete})
+		l.LostFiles = append(l.LostFiles, lostFile{localPath(m, string(f.Path)), string(f.Copy), f.Refused, f.Incomplete, f.OnlyIfMapped})
 	}
 	return l, err
 }
@@ -253,6 +254,9 @@ func (l mountLosses) print(w io.Writer) error {
 		if f.Incomplete {
 			line += ", unreadable until it is emptied or removed"
 		}
+		if f.OnlyIfMapped {
+			line += ", only if a program had stored to it through a mapping"
+		}
 		if f.RecoveryFile != "" {
 			line += ", recovery copy " + printable.Quote(f.RecoveryFile)
 		}
@@ -261,7 +265,11 @@ func (l mountLosses) print(w io.Writer) error {
 	if l.MoreInLog {
 		lines = append(lines, "  The mount's log names older ones.")
 	}
-	return cli.PrintLines(w, append(lines, `Check those files, and then run "cfs losses clear".`)...)
+	advice := "Rewrite or remove those files."
+	if len(l.StoppedJobs) > 0 || slices.ContainsFunc(l.LostFiles, func(f lostFile) bool { return !f.Incomplete }) {
+		advice = `Check those files, and then run "cfs losses clear".`
+	}
+	return cli.PrintLines(w, append(lines, advice)...)
 }
 
 func (c clearedLosses) print(w io.Writer) error {

@@ -28,11 +28,11 @@ const BatchJob Instance = 1 << 63
 // InSameGroup reports whether two writers are in one batch job, or else in one instance of a
 // control group.
 func (w Writer) InSameGroup(other Writer) bool {
-	if w.Instance&other.Instance&BatchJob != 0 {
+	// Instances come first, because a daemon in another cgroup namespace sees other paths.
+	if w.Instance != 0 && other.Instance != 0 {
 		return w.Instance == other.Instance
 	}
-	mayBeSameInstance := w.Instance == 0 || other.Instance == 0 || w.Instance == other.Instance
-	return w.Group == other.Group && mayBeSameInstance
+	return w.Group == other.Group
 }
 
 // Origin is where a process comes from, with regard to a loss.

@@ -61,6 +61,7 @@ func TestWhoBelongsToAStoppedJob(t *testing.T) {
 		{"a new SMB connection", login, Running, child(server, login), false},
 		{"a restarted service", login, Running, orphan(Writer{alice, 7, 71}), false},
 		{"a hidden caller of its user", login, Running, Process{hidden}, false},
+		{"the writer, seen from another namespace", login, Running, Process{Writer{alice, 17, login.Instance}}, true},
 		{"a writer of a released daemon", Writer{alice, 7, 0}, Running, Process{login}, true},
 
 		{"a process that acts as the user again", login, Dormant, Process{login}, true},

@@ -21,6 +21,8 @@ type Note struct {
 	// Copy is the recovery file on this machine, if there is one.
 	Copy    Path `json:",omitzero"`
 	Writers []Writer
+	// OnlyIfMapped is set if the file has lost nothing, unless a program had mapped it.
+	OnlyIfMapped bool `json:",omitzero"`
 }
 
 // Path is a string that survives JSON even if it is not UTF-8.
@@ -47,7 +49,7 @@ type notes struct {
 func (ns *notes) add(n Note) {
 	if at := slices.IndexFunc(ns.all, func(old Note) bool { return old.Ino == n.Ino && old.Path == n.Path }); at >= 0 {
 		old := ns.all[at]
-		n.Copy = cmp.Or(n.Copy, old.Copy)
+		n.Copy, n.OnlyIfMapped = cmp.Or(n.Copy, old.Copy), n.OnlyIfMapped && old.OnlyIfMapped
 		n.Writers = append(slices.DeleteFunc(slices.Clone(old.Writers), func(w Writer) bool { return slices.Contains(n.Writers, w) }), n.Writers...)
 		ns.all = slices.Delete(ns.all, at, at+1)
 	}

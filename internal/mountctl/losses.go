@@ -81,6 +81,8 @@ type LostFile struct {
 	Copy loss.Path
 	// Refused is set while its fsync, rename and link fail, and Incomplete while its reads do too.
 	Refused, Incomplete bool
+	// OnlyIfMapped is as in loss.Note.
+	OnlyIfMapped bool `json:",omitzero"`
 }
 
 // Cleared counts what a request has freed.

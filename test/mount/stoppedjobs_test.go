@@ -33,9 +33,9 @@ type shell struct {
 	results *bufio.Scanner
 }
 
-func startShell(t *testing.T, attr *syscall.SysProcAttr) *shell {
+func startShell(t *testing.T, attr *syscall.SysProcAttr, inherited ...*os.File) *shell {
 	cmd := exec.Command("sh")
-	cmd.Stderr, cmd.SysProcAttr, cmd.Dir = t.Output(), attr, "/"
+	cmd.Stderr, cmd.SysProcAttr, cmd.Dir, cmd.ExtraFiles = t.Output(), attr, "/", inherited
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()
 	must(t, errors.Join(inErr, outErr, cmd.Start()))
@@ -103,11 +103,12 @@ func removeGroup(t *testing.T, dir string) {
 	testkit.Eventually(t, "the removal of "+dir, func() bool { return unix.Rmdir(dir) != unix.EBUSY })
 }
 
-// login starts a user's shell in a control group.
-func (m *jobMachine) login(uid uint32, group string) *shell {
+// login starts a user's shell in a control group. The inherited files are its descriptors from 3
+// on.
+func (m *jobMachine) login(uid uint32, group string, inherited ...*os.File) *shell {
 	must(m.T, os.MkdirAll(m.groups+"/"+group, 0o755))
 	dir := posixcheck.Open(m.T, m.groups+"/"+group, os.O_RDONLY, 0)
-	return startShell(m.T, &syscall.SysProcAttr{Setsid: true, UseCgroupFD: true, CgroupFD: int(dir.Fd()), Credential: &syscall.Credential{Uid: uid, Gid: uid}})
+	return startShell(m.T, &syscall.SysProcAttr{Setsid: true, UseCgroupFD: true, CgroupFD: int(dir.Fd()), Credential: &syscall.Credential{Uid: uid, Gid: uid}}, inherited...)
 }
 
 // crashAfterWrites has each job append to a synced file of its own, and replaces the daemon before
@@ -166,9 +167,19 @@ func TestJobStopsAfterALoss(t *testing.T) {
 		return
 	}
 	c := harness.Start(t, func(s *cluster.Spec) { s.Nodes = 1 })
-	t.Run("recovered", func(t *testing.T) { stopLogin(newJobMachine(t, c, harness.OverDev), "first") })
-	t.Run("mounted again", func(t *testing.T) { stopLogin(newJobMachine(t, c), "second") })
-	t.Run("batch job", func(t *testing.T) { stopBatchJob(newJobMachine(t, c, harness.OverDev)) })
+	run := func(name string, scenario func(*jobMachine), args ...string) {
+		t.Run(name, func(t *testing.T) {
+			m := newJobMachine(t, c, args...)
+			// The cleanup kills the daemon first, and each close would then wait for its successor.
+			defer func() { _ = unix.Unmount(m.point, unix.MNT_FORCE|unix.MNT_DETACH) }()
+			scenario(m)
+		})
+	}
+	run("recovered", func(m *jobMachine) { stopLogin(m, "first") }, harness.OverDev)
+	run("mounted again", func(m *jobMachine) { stopLogin(m, "second") })
+	run("batch job", stopBatchJob, harness.OverDev)
+	run("inherited descriptor", stopHeir, harness.OverDev)
+	run("mappable file", stopMapper, harness.OverDev)
 	t.Run("committed without a reply", commitWithoutReply)
 }
 
@@ -224,6 +235,31 @@ func stopBatchJob(m *jobMachine) {
 	later.end()
 	removeGroup(m.T, m.groups+"/job-7")
 	m.want(m.isFree(m.login(1001, "job-7/step-0")), "a requeued job is free")
+}
+
+// stopHeir loses what a job has written through a descriptor that its launcher has opened.
+func stopHeir(m *jobMachine) {
+	out := posixcheck.Open(m.T, m.point+"/redirected", os.O_WRONLY|os.O_CREATE, 0o644)
+	earlier, job, next := m.login(1002, "earlier", out), m.login(1001, "job", out), m.prepare()
+	m.want(earlier.succeedsItself("echo synced >&3"), "the first write")
+	must(m.T, errors.Join(out.Sync(), m.c.Pause(1)))
+	m.want(job.succeedsItself("cat %s >&3", m.source), "the second write")
+	_ = m.signal(unix.SIGKILL)
+	must(m.T, m.c.Resume(1))
+	next()
+	m.want(!m.isFree(job) && m.isFree(earlier), "only the job whose write was lost is stopped")
+}
+
+// stopMapper ends the mount of a job that may have stored to a mapping.
+func stopMapper(m *jobMachine) {
+	job, other := m.login(1001, "job"), m.login(1001, "other")
+	m.want(job.succeedsItself("exec 5<>%s/mappable && sync %[1]s/mappable", m.point), "the setup")
+	_ = m.signal(unix.SIGKILL)
+	must(m.T, unix.Unmount(m.point, unix.MNT_FORCE|unix.MNT_DETACH))
+	m.prepare()()
+	jobs, files := m.listed(other)
+	m.want(slices.Equal(jobs, []string{"job"}) && slices.Equal(files, []string{"/mappable"}), fmt.Sprint("both are listed: ", jobs, files))
+	m.want(other.succeeds("sync %s/mappable", m.point), "another job can use the file")
 }
 
 // commitWithoutReply kills a daemon whose last command has taken effect.

@@ -19,6 +19,8 @@ import (
 type Losses struct {
 	// LostInodes are the inodes that have lost changes.
 	LostInodes []cfs.Ino
+	// Mappable are the other files that may have lost stores through a mapping.
+	Mappable []cfs.Ino
 	// Unknown is set if it may have lost changes that it did not record.
 	Unknown bool
 }
@@ -44,23 +46,28 @@ func (s *Snapshot) Inherit(ctx context.Context, c *client.Client, endSession fun
 	if _, err := s.addLosses(ctx, &lost, c, endSession); err != nil {
 		return lost, err
 	}
-	if mappers := s.mappers(); len(mappers) > 0 {
-		// The kernel has dropped their dirty pages with the connection. Whether there were any is
-		// unknown, so their files stay usable for other jobs.
-		c.Losses().Record(loss.Incident{Writers: mappers, Cause: loss.ErrEarlierProcess})
+	for i, writers := range s.mappers() {
+		// The kernel has dropped the dirty pages with the connection. Whether there were any is
+		// unknown, so the file is listed, but stays usable for other jobs.
+		c.Losses().Record(loss.Incident{Kind: loss.Names, Inodes: []cfs.Ino{i}, Writers: writers, Cause: loss.ErrEarlierProcess})
+		if _, isLost := slices.BinarySearch(lost.LostInodes, i); !isLost {
+			lost.Mappable = append(lost.Mappable, i)
+		}
 	}
+	slices.Sort(lost.Mappable)
 	return lost, nil
 }
 
-// mappers returns the openers of the handles through which programs may have stored to a mapping.
-func (s *Snapshot) mappers() (writers []loss.Writer) {
+// mappers returns, for each file, the openers of the handles through which programs may have stored
+// to a mapping.
+func (s *Snapshot) mappers() map[cfs.Ino][]loss.Writer {
 	if s.Committed { // The daemon has had the kernel write those pages back.
 		return nil
 	}
-	openers := s.History().Openers
+	openers, writers := s.History().Openers, map[cfs.Ino][]loss.Writer{}
 	for _, r := range s.all(kindHandle) {
-		if w := openers[r.ID]; r.Arg&unix.O_ACCMODE == unix.O_RDWR && w != (loss.Writer{}) && !slices.Contains(writers, w) {
-			writers = append(writers, w)
+		if w := openers[r.ID]; r.Arg&unix.O_ACCMODE == unix.O_RDWR && w != (loss.Writer{}) && !slices.Contains(writers[r.Ino], w) {
+			writers[r.Ino] = append(writers[r.Ino], w)
 		}
 	}
 	return writers
