@@ -23,7 +23,7 @@ import (
 func (b *backend) GetBucketPolicy(ctx context.Context, name string) ([]byte, error) {
 	rc := httpOf(ctx)
 	// A policy's conditions may hold secrets. versitygw never shows it to an anonymous caller.
-	manages := asksFor(ctx, "policy") && accountOf(rc) != "" && objectKey(&rc.Request, requestOf(rc).server.cfg.Domain) == ""
+	manages := asksFor(ctx, "policy") && accountOf(rc) != "" && requestOf(rc).objectKey == ""
 	if manages {
 		if _, err := call(ctx, name, b.buckets.OpenOwned); err != nil {
 			return nil, err

@@ -33,7 +33,7 @@ func checkedKeys(rc *fasthttp.RequestCtx) []string {
 	if r.checkedKey != "" {
 		return []string{r.checkedKey}
 	}
-	keys := []string{objectKey(&rc.Request, r.server.cfg.Domain)}
+	keys := []string{r.objectKey}
 	// An anonymous caller may not delete several objects, so its body stays unread.
 	if rc.IsPost() && rc.QueryArgs().Has("delete") && accountOf(rc) != "" {
 		var batch s3response.DeleteObjects

@@ -39,6 +39,10 @@ func TestDenyCoversConflictCopies(t *testing.T) {
 	for key, denied := range map[string]bool{
 		"env/" + copyOf("prod.env"):                        true,
 		"env/" + copyOf("*.env") + "+":                     true,
+		"env/" + copyOf("100%.env"):                        true,
+		"env/" + copyOf("a%20b.env"):                       true,
+		copyOf("secret") + "/x%":                           true,
+		"env/" + copyOf("100%.txt"):                        false,
 		"env/" + copyOf("prod.txt"):                        false,
 		copyOf("secret") + "/x":                            true,
 		copyOf("env") + "/" + copyOf("prod.env"):           true,

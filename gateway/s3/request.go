@@ -36,6 +36,8 @@ type request struct {
 
 	key              cfs.AccessKey // zero until the caller is authenticated
 	memory, document reservation
+	// objectKey is read from the path before versitygw replaces that with its decoded form.
+	objectKey string
 	// policyBroadened is set if policy.Effective has broadened a Deny that the request has met.
 	policyBroadened bool
 	// checkedKey is the key that is being authorized, if the gateway and not versitygw has chosen it.
@@ -56,6 +58,7 @@ var traceKinds = map[string]string{
 func (s *Server) admit(c fiber.Ctx) error {
 	rc := c.RequestCtx()
 	r := &request{Context: transport.Context(rc).For(kindOf(rc)), server: s, start: time.Now(), fiber: c}
+	r.objectKey = objectKey(&rc.Request, s.cfg.Domain)
 	r.trace.Begin(s.cfg.Client.Traces(), 0, r.start)
 	r.trace.Is(traceKinds[c.Method()], 0)
 	rc.SetUserValue(requestKey{}, r)

@@ -192,6 +192,7 @@ func (r route) accepts(keys []string) bool {
 }
 
 // objectKey returns the path after the bucket. Like the router, it does not resolve "." or "..".
+// It must be called before versitygw's handlers.
 func objectKey(req *fasthttp.Request, domain string) string {
 	path, _ := url.PathUnescape(string(req.URI().PathOriginal())) // versitygw refuses a bad escape.
 	path = strings.TrimPrefix(path, "/")
