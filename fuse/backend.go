@@ -95,8 +95,14 @@ type file interface {
 	Seek(ctx context.Context, off uint64, whence int) (uint64, error)
 	MayRead()
 	OpenedBy(loss.Writer)
+}
+
+// bufferingFile is a file whose accepted writes can be lost, so it must know who has made them.
+type bufferingFile interface {
 	WritingFor(loss.Writer) (done func())
 }
+
+var _ bufferingFile = (*client.File)(nil)
 
 // directory is a listing in cookie order; see client.DirStream.
 type directory interface {

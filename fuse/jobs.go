@@ -140,8 +140,9 @@ func (h *openFile) noteWriter(r *request) (done func()) {
 	actsForOpener := w.User == cfs.UserOf(0) || w.User == h.opener.User
 	isOpeners := actsForOpener && w.InSameGroup(h.opener)
 	// So does a thread of the kernel, which has no group.
-	if isOpeners || w.Group == 0 {
+	f, buffers := h.file.(bufferingFile)
+	if isOpeners || w.Group == 0 || !buffers {
 		return func() {}
 	}
-	return h.file.WritingFor(w)
+	return f.WritingFor(w)
 }

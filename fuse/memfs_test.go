@@ -757,8 +757,6 @@ func (f *memFile) Allocate(ctx context.Context, mode uint32, off, n uint64) erro
 func (f *memFile) MayRead()             {}
 func (f *memFile) OpenedBy(loss.Writer) {}
 
-func (f *memFile) WritingFor(loss.Writer) func() { return func() {} }
-
 func (f *memFile) Seek(ctx context.Context, off uint64, whence int) (uint64, error) {
 	if err := f.m.enter(ctx, "seek", f.n.attr.Ino); err != nil {
 		return 0, err
