@@ -66,6 +66,7 @@ NTSTATUS cfs_create_file(vfs_handle_struct *handle, struct smb_request *req, fil
 	bool can_inherit = is_stream ? may_create && !stream_has_file(name) : sd == NULL;
 	bool outer_sets_mode = share->share_sets_mode; /* vfs_fruit opens files within an open. */
 	bool outer_may_inherit = share->may_inherit;
+	bool outer_opens_stream = share->opens_stream;
 	uint32_t owner_right = 0;
 	int outcome = 0;
 	NTSTATUS status;
@@ -99,12 +100,14 @@ NTSTATUS cfs_create_file(vfs_handle_struct *handle, struct smb_request *req, fil
 	share->share_sets_mode = share->active && !(name->flags & SMB_FILENAME_POSIX_PATH) &&
 				 !(attributes & FILE_FLAG_POSIX_SEMANTICS);
 	share->may_inherit = can_inherit && share->active && lp_nt_acl_support(SNUM(handle->conn));
+	share->opens_stream = is_stream && share->active;
 	status = SMB_VFS_NEXT_CREATE_FILE(handle, req, dirfsp, name, access_mask, share_access,
 					  disposition, options, attributes, oplock_request, lease,
 					  allocation_size, private_flags, sd, eas, result, &outcome,
 					  in_blobs, out_blobs);
 	share->share_sets_mode = outer_sets_mode;
 	share->may_inherit = outer_may_inherit;
+	share->opens_stream = outer_opens_stream;
 	if (!NT_STATUS_IS_OK(status)) {
 		return status;
 	}

@@ -32,6 +32,7 @@ struct cfs_share {
 	/* These describe the running request. */
 	bool share_sets_mode;  /* a new file's mode comes from smb.conf, and not from the client */
 	bool may_inherit;      /* an open is running whose new file would inherit a Windows ACL */
+	bool opens_stream;     /* an open of a named stream is running */
 	bool inheriting;       /* the module itself is setting a new file's Windows ACL */
 	bool keeps_stored_acl; /* see cfs_fsetxattr */
 	/* The last translation of a POSIX ACL. It is only compared, and may have been freed. */
@@ -223,6 +224,23 @@ void cfs_inherit_before_rename(vfs_handle_struct *handle, files_struct *dir,
  */
 bool cfs_inherits_only_invented(vfs_handle_struct *handle, files_struct *fsp,
 				const struct security_descriptor *sd);
+
+/* fork.c */
+
+/* Reports whether vfs_fruit is opening the missing file of a resource fork. */
+bool cfs_is_new_fork(vfs_handle_struct *handle, const files_struct *dirfsp,
+		     const struct smb_filename *name);
+
+/*
+ * Creates a fork with the permissions of its file, which the user must own or be allowed to write.
+ * The fork of anything but a regular file is private to the user.
+ */
+int cfs_create_fork(vfs_handle_struct *handle, const files_struct *dirfsp,
+		    const struct smb_filename *name, files_struct *fsp,
+		    const struct vfs_open_how *how);
+
+/* Copies a file's changed permissions to its fork, if it has one that belongs to old_owner. */
+void cfs_update_fork(vfs_handle_struct *handle, files_struct *fsp, uid_t old_owner);
 
 /* create.c */
 

@@ -103,6 +103,7 @@ NTSTATUS cfs_fset_nt_acl(vfs_handle_struct *handle, files_struct *fsp, uint32_t 
 	struct cfs_share *share = cfs_share(handle);
 	enum change change = ALLOWED;
 	NTSTATUS status = vfs_stat_fsp(fsp); /* The owner may have changed since the open. */
+	uid_t old_owner = fsp->fsp_name->st.st_ex_uid;
 
 	if (!NT_STATUS_IS_OK(status)) {
 		return status;
@@ -118,7 +119,11 @@ NTSTATUS cfs_fset_nt_acl(vfs_handle_struct *handle, files_struct *fsp, uint32_t 
 	if (cfs_inherits_only_invented(handle, fsp, sd)) {
 		return set_without_inheritance(handle, fsp, parts, sd);
 	}
-	return SMB_VFS_NEXT_FSET_NT_ACL(handle, fsp, parts, sd);
+	status = SMB_VFS_NEXT_FSET_NT_ACL(handle, fsp, parts, sd);
+	if (NT_STATUS_IS_OK(status) && share->active && S_ISREG(fsp->fsp_name->st.st_ex_mode)) {
+		cfs_update_fork(handle, fsp, old_owner);
+	}
+	return status;
 }
 
 /*

@@ -54,7 +54,9 @@ int cfs_openat(vfs_handle_struct *handle, const files_struct *dirfsp,
 		name = &version->name;
 		next_how.flags |= O_NOFOLLOW;
 	}
-	if (how->flags & O_CREAT) {
+	if ((how->flags & O_CREAT) && cfs_is_new_fork(handle, dirfsp, name)) {
+		ret = cfs_create_fork(handle, dirfsp, name, fsp, &next_how);
+	} else if (how->flags & O_CREAT) {
 		mode_t saved_umask = cfs_begin_create(handle, &next_how.mode, 0666);
 
 		ret = SMB_VFS_NEXT_OPENAT(handle, dirfsp, name, fsp, &next_how);

@@ -66,6 +66,7 @@ func TestSMB(t *testing.T) {
 	t.Run("WindowsACLs", s.windowsACLs)
 	t.Run("Ownership", s.ownership)
 	t.Run("DeleteRight", s.deleteRight)
+	t.Run("ForkPermissions", s.forkPermissions)
 	t.Run("NewFiles", s.newFiles)
 	t.Run("WindowsInheritance", s.windowsInheritance)
 	t.Run("NoOplocksOrStaleData", s.noOplocksOrStaleData)

@@ -191,3 +191,47 @@ func (s *smbTest) windowsInheritance(t *testing.T) {
 	wantPermissions(t, dir+"/given", "0:2000")
 	wantUnreadable("windows/given")
 }
+
+// forkPermissions checks that the file of a resource fork is as private as the file it belongs to.
+func (s *smbTest) forkPermissions(t *testing.T) {
+	ctx, c := t.Context(), s.cfs.as(smbOtherUser).dial(t)
+	dir := s.mkdir(t, "forks", 0, 0, 0o1777)
+	harness.Output(t, "setfacl", "-m", "d:g:2001:rwx", dir)
+	wantSame := func(name string) {
+		t.Helper()
+		got, want := permissionsOf(t, dir+"/._"+name), permissionsOf(t, dir+"/"+name)
+		if got != want {
+			t.Errorf("the fork of %s has %s, want %s", name, got, want)
+		}
+	}
+	for _, file := range []struct {
+		name  string
+		owner int
+		acl   string
+	}{
+		{"private", smbOtherID, "u::rw,g::-,o::-"},
+		{"team", smbOtherID, "u::rw,g::rw,o::-"},
+		{"shared", 2, "u::rw,u:1:rw,g::-,o::-"},
+	} {
+		path := s.put(t, "forks/"+file.name, "data")
+		must(t, os.Chown(path, file.owner, smbTeam))
+		harness.Output(t, "setfacl", "--set", file.acl, path)
+		fork := "forks/" + file.name + ":AFP_Resource"
+		must(t, errors.Join(c.WriteFile(ctx, fork, []byte("old")), c.WriteFile(ctx, fork, []byte("new"))))
+		wantSame(file.name)
+	}
+
+	must(t, withHandle(t, c, "forks/team", smb2client.WriteACL, func(f *smb2client.File) error {
+		return f.SetACL(ctx, smb2client.Grant{UID: smbOtherID, Access: smb2client.ReadAccess | smb2client.WriteAccess})
+	}))
+	wantPermissions(t, dir+"/._team", "1:2000", " group::---", " other::---")
+
+	// A link under the name of a fork does not pass the change on to its target.
+	target := s.put(t, "forks/target", "")
+	s.put(t, "forks/linked", "")
+	must(t, errors.Join(os.Chmod(target, 0o600), os.Link(target, dir+"/._linked")))
+	must(t, withHandle(t, s.cfs.dial(t), "forks/linked", smb2client.WriteACL, func(f *smb2client.File) error {
+		return f.SetACL(ctx, smb2client.Grant{SID: smb2client.Everyone, Access: smb2client.FullControl})
+	}))
+	wantPermissions(t, target, "0:0 600")
+}
