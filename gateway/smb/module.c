@@ -14,6 +14,8 @@ static const struct vfs_fn_pointers functions = {
 	.fget_nt_acl_fn = cfs_fget_nt_acl,
 	.fset_nt_acl_fn = cfs_fset_nt_acl,
 	.fsetxattr_fn = cfs_fsetxattr,
+	.fntimes_fn = cfs_fntimes,
+	.fset_dos_attributes_fn = cfs_fset_dos_attributes,
 
 	.file_id_create_fn = cfs_file_id_create,
 	.fget_dos_attributes_fn = cfs_fget_dos_attributes,

@@ -191,6 +191,10 @@ NTSTATUS cfs_fset_nt_acl(vfs_handle_struct *handle, files_struct *fsp, uint32_t 
 int cfs_fsetxattr(vfs_handle_struct *handle, files_struct *fsp, const char *name, const void *value,
 		  size_t size, int flags);
 
+/* These have no effect on another user's sticky directory. */
+int cfs_fntimes(vfs_handle_struct *handle, files_struct *fsp, struct smb_file_time *times);
+NTSTATUS cfs_fset_dos_attributes(vfs_handle_struct *handle, files_struct *fsp, uint32_t dosmode);
+
 /* Removes a name. If the kernel refuses, Samba does not try again as root. */
 int cfs_unlink_as_user(vfs_handle_struct *handle, files_struct *dirfsp,
 		       const struct smb_filename *name, int flags);

@@ -142,6 +142,34 @@ int cfs_fsetxattr(vfs_handle_struct *handle, files_struct *fsp, const char *name
 	return SMB_VFS_NEXT_FSETXATTR(handle, fsp, name, value, size, flags);
 }
 
+/*
+ * Reports whether to ignore new times and DOS attributes. Samba lets every writer set them, which
+ * Windows programs rely on, but the writers of a sticky directory do not trust each other. An error
+ * would fail the copy programs that set both on their destination directory.
+ */
+static bool ignores_attributes(const vfs_handle_struct *handle, const files_struct *fsp)
+{
+	const files_struct *file = fsp->base_fsp != NULL ? fsp->base_fsp : fsp;
+	const SMB_STRUCT_STAT *st = &file->fsp_name->st;
+
+	return S_ISDIR(st->st_ex_mode) && (st->st_ex_mode & S_ISVTX) &&
+	       !cfs_is_user(handle, st->st_ex_uid) && !cfs_is_user(handle, 0) &&
+	       !samba_decides(handle);
+}
+
+int cfs_fntimes(vfs_handle_struct *handle, files_struct *fsp, struct smb_file_time *times)
+{
+	return ignores_attributes(handle, fsp) ? 0 : SMB_VFS_NEXT_FNTIMES(handle, fsp, times);
+}
+
+NTSTATUS cfs_fset_dos_attributes(vfs_handle_struct *handle, files_struct *fsp, uint32_t dosmode)
+{
+	if (ignores_attributes(handle, fsp)) {
+		return NT_STATUS_OK;
+	}
+	return SMB_VFS_NEXT_FSET_DOS_ATTRIBUTES(handle, fsp, dosmode);
+}
+
 int cfs_unlink_as_user(vfs_handle_struct *handle, files_struct *dirfsp,
 		       const struct smb_filename *name, int flags)
 {

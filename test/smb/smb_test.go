@@ -67,6 +67,7 @@ func TestSMB(t *testing.T) {
 	t.Run("Ownership", s.ownership)
 	t.Run("DeleteRight", s.deleteRight)
 	t.Run("ForkPermissions", s.forkPermissions)
+	t.Run("TimesAndAttributes", s.timesAndAttributes)
 	t.Run("NewFiles", s.newFiles)
 	t.Run("WindowsInheritance", s.windowsInheritance)
 	t.Run("NoOplocksOrStaleData", s.noOplocksOrStaleData)

@@ -235,3 +235,39 @@ func (s *smbTest) forkPermissions(t *testing.T) {
 	}))
 	wantPermissions(t, target, "0:0 600")
 }
+
+// timesAndAttributes checks which writers can set times and DOS attributes.
+func (s *smbTest) timesAndAttributes(t *testing.T) {
+	other := s.cfs.as(smbOtherUser)
+	check := func(share smbShare, name string, want bool) {
+		t.Helper()
+		share.run(t, "utimes "+name+" -1 -1 2001:01:01-00:00:00 -1", "setmode "+name+" +h")
+		path := filepath.Join(s.b.Point, name)
+		const year2002 = 1009843200
+		hasTime := posixcheck.Stat(t, path).Mtim.Sec < year2002
+		_, err := unix.Getxattr(path, "user.DOSATTRIB", nil)
+		if hasAttributes := err == nil; hasTime != want || hasAttributes != want {
+			t.Errorf("%s: time set: %v, attributes set: %v; want %v", name, hasTime, hasAttributes, want)
+		}
+	}
+	for _, dir := range []struct {
+		name  string
+		share smbShare
+		owner int
+		mode  uint32
+		want  bool
+	}{
+		{"times-sticky", other, 0, 0o1777, false},
+		{"times-shared", other, 0, 0o777, true},
+		{"times-own", other, smbOtherID, 0o1777, true},
+		{"times-root", s.cfs, smbOtherID, 0o1777, true},
+		{"times-admin", shareOf(s.cfs.server, "admin").as(smbOtherUser), 2, 0o1777, true},
+		{"times-dos", shareOf(s.cfs.server, "dos").as(smbOtherUser), 0, 0o1777, true},
+	} {
+		s.mkdir(t, dir.name, dir.owner, 0, dir.mode)
+		check(dir.share, dir.name, dir.want)
+	}
+	must(t, os.Chmod(s.put(t, "times-sticky/file", ""), 0o666))
+	check(other, "times-sticky/file", true)
+	other.run(t, "cd times-sticky", "put "+localFile(t, nil)+" new", "rename new renamed", "del renamed", "mkdir dir", "rmdir dir")
+}
