@@ -101,7 +101,8 @@ func (p *purger) noteProgress() {
 
 func (p *purger) visit(ctx context.Context, e candidate, names []string) error {
 	p.noteProgress()
-	if p.opt.Exclude != nil && p.opt.Exclude(names) {
+	// An excluded file that is open keeps its tree too, and that pass removes nothing.
+	if p.pass != checkingTree && p.opt.Exclude != nil && p.opt.Exclude(names) {
 		return nil
 	}
 	if e.Mode&cfs.ModeType == cfs.ModeDir {

@@ -40,7 +40,18 @@ func TestPurgeRemovesOnlyUnusedTrees(t *testing.T) {
 	lock, err := os.OpenFile(writer.Point+"/scratch/open/lock", os.O_WRONLY, 0)
 	must(t, err)
 	defer lock.Close()
-	harness.WantText(t, purge("--delete", "--accept=downtime"), "Removed 1 file", "Kept 2 trees")
+	must(t, os.Symlink("stale", writer.Point+"/scratch/link"))
+	must(t, os.Mkdir(writer.Point+"/scratch/run[1]", 0o755))
+	must(t, harness.SyncPath(writer.Point+"/scratch"))
+	for slip, advice := range map[string]string{
+		"/scratch/link": "symbolic link", "/scratch/run[1]": "bracket", "stale/date": "**/", "/scratch/stael": "does not exist", "env,stale": "comma",
+	} {
+		_, err := c.Admin(t.Context(), "volume", "purge", "cfs:/scratch", "--older-than=5d", "--delete", "--accept=downtime", "--exclude", slip)
+		if err == nil || !strings.Contains(err.Error(), advice) {
+			t.Fatalf("--exclude %s: got %v, want %q", slip, err, advice)
+		}
+	}
+	harness.WantText(t, purge("--delete", "--accept=downtime", "--exclude=open/lock", "--exclude=**/no/such"), "Removed 1 file", "Kept 3 trees")
 	left := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		_, err := os.Stat(reader + name)
 		return err != nil

@@ -33,17 +33,21 @@ func (v purgeExclusions) verify(ctx context.Context) error {
 	if !v.removes {
 		return nil
 	}
-	if err := v.verifyLists(ctx); err != nil {
+	if err := v.verifyMatches(ctx); err != nil {
 		return err
 	}
 	return v.verifyPaths(ctx)
 }
 
-// verifyPaths requires that each pattern's path exists, up to its first wildcard.
+// verifyPaths requires that each pattern's path exists, up to its first wildcard, and is not a
+// symbolic link.
 func (v purgeExclusions) verifyPaths(ctx context.Context) error {
 	for _, x := range v.patterns {
 		named := path.Join(v.dir, x.FixedPrefix())
-		_, err := v.cluster.Lookup(ctx, named)
+		a, err := v.cluster.Lookup(ctx, named)
+		if err == nil && a.Mode&cfs.ModeType == cfs.ModeSymlink {
+			err = cfs.Errorf("", cfs.NotDir, "%q is a symbolic link: give the path of its target", named)
+		}
 		if errors.Is(err, cfs.NotFound) || errors.Is(err, cfs.NotDir) {
 			return cli.Usage("--exclude", "not deleting, because %q protects nothing: %v", x.Text, err)
 		} else if err != nil {
@@ -53,17 +57,34 @@ func (v purgeExclusions) verifyPaths(ctx context.Context) error {
 	return nil
 }
 
-// verifyLists requires that each pattern with a comma matches a name.
-func (v purgeExclusions) verifyLists(ctx context.Context) error {
-	lists := slices.DeleteFunc(slices.Clone(v.patterns), func(x exclude.Pattern) bool { return !strings.Contains(x.Text, ",") })
-	if len(lists) == 0 {
+// likelySlip returns the advice for a pattern that is a mistake if it matches nothing, or "" if it
+// may match nothing.
+func likelySlip(x exclude.Pattern) string {
+	isAnchored := strings.HasPrefix(x.Text, "/") || strings.HasPrefix(x.Text, "./")
+	switch {
+	case strings.Contains(x.Text, ","):
+		return "a comma does not separate patterns, so repeat the flag for each"
+	case strings.ContainsAny(x.Text, "*?"):
+		return ""
+	case strings.Contains(strings.ReplaceAll(x.Text, `\[`, ""), "["):
+		return `write \[ for a bracket in a name`
+	case !isAnchored && len(exclude.SplitPath(x.Text)) > 1:
+		return "start it with **/ if that path need not exist"
+	}
+	return ""
+}
+
+// verifyMatches requires that each pattern with a likelySlip matches a name.
+func (v purgeExclusions) verifyMatches(ctx context.Context) error {
+	doubtful := slices.DeleteFunc(slices.Clone(v.patterns), func(x exclude.Pattern) bool { return likelySlip(x) == "" })
+	if len(doubtful) == 0 {
 		return nil
 	}
-	firstUnused := func() int { return slices.IndexFunc(lists, func(x exclude.Pattern) bool { return !x.Used }) }
+	firstUnused := func() int { return slices.IndexFunc(doubtful, func(x exclude.Pattern) bool { return !x.Used }) }
 	search, stop := context.WithCancel(ctx)
 	defer stop()
 	_, err := v.cluster.Purge(search, v.dir, admin.PurgeOptions{OlderThan: time.Hour, Exclude: func(names []string) bool {
-		if lists.Match(names) && firstUnused() < 0 {
+		if doubtful.Match(names) && firstUnused() < 0 {
 			stop()
 		}
 		return false
@@ -74,6 +95,6 @@ func (v purgeExclusions) verifyLists(ctx context.Context) error {
 	case err != nil:
 		return err
 	default:
-		return cli.Usage("--exclude", "not deleting, because %q matches nothing: a comma does not separate patterns, so repeat the flag for each", lists[i].Text)
+		return cli.Usage("--exclude", "not deleting, because %q matches nothing: %s", doubtful[i].Text, likelySlip(doubtful[i]))
 	}
 }
