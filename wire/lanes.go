@@ -11,7 +11,7 @@ import (
 
 // A pool has a lane for each address of a server that has several. Two rules choose among them:
 //
-//   - Shards take the least loaded lane among the named networks.
+//   - Shards take the named network on which they are expected to finish first (lanerate.go).
 //   - Everything else takes the first lane that is up, beginning with the main address. So do
 //     shards if no named network works.
 //
@@ -34,6 +34,7 @@ type lane struct {
 	conns *poolAddr
 	set   *laneSet
 
+	rate   laneRate
 	state  laneState
 	worked bool // it has been up
 	// unrouted is set if this machine has no route to the path from within the path's network.
@@ -97,11 +98,11 @@ func (s *laneSet) main() *lane { return s.lanes[0] }
 // isBulk reports whether an operation's calls are spread over the networks. They can be repeated.
 func isBulk(op Op) bool { return op == OpPutShard || op == OpGetShard }
 
-// choose returns the lane for a call.
-func (s *laneSet) choose(bulk bool) *lane {
+// choose returns the lane for a call of the given size.
+func (s *laneSet) choose(bytes int64, bulk bool) *lane {
 	if bulk {
 		s.bulk = true
-		if l := s.leastLoaded(); l != nil {
+		if l := s.firstToFinish(bytes); l != nil {
 			return l
 		}
 	}
@@ -114,19 +115,20 @@ func (s *laneSet) choose(bulk bool) *lane {
 	return s.main()
 }
 
-// leastLoaded returns a network lane, or nil if all are down. A silent one may only be congested,
+// firstToFinish returns a network lane, or nil if all are down. A silent one may only be congested,
 // which is no reason to move shards to a management network.
-func (s *laneSet) leastLoaded() (best *lane) {
-	var least int64
+func (s *laneSet) firstToFinish(bytes int64) (best *lane) {
+	var earliest float64
+	lowestCost := s.lowestCost()
 	for i := range s.lanes {
 		at := (s.turn + 1 + i) % len(s.lanes)
 		l := s.lanes[at]
 		if !l.isNetwork() || l.state == laneDown {
 			continue
 		}
-		switch load := l.load(); {
-		case best == nil, l.state > best.state, l.state == best.state && load < least:
-			best, least = l, load
+		switch finish := l.finishTime(bytes, lowestCost); {
+		case best == nil, l.state > best.state, l.state == best.state && finish < earliest:
+			best, earliest = l, finish
 		}
 	}
 	if best != nil {
@@ -231,18 +233,18 @@ func (p *Pool) newLaneLocked(s *laneSet, addr string, path Path) *lane {
 }
 
 // laneForLocked returns the key and the connections that a call to a main address uses.
-func (p *Pool) laneForLocked(addr string, a *poolAddr, bulk bool) (string, *poolAddr) {
+func (p *Pool) laneForLocked(addr string, a *poolAddr, bytes int64, bulk bool) (string, *poolAddr) {
 	if a.lane == nil {
 		return addr, a
 	}
 	p.useLocked(a.lane.set)
-	l := a.lane.set.choose(bulk)
+	l := a.lane.set.choose(bytes, bulk)
 	return l.key, l.conns
 }
 
 // failLaneLocked marks a lane down, and fails its calls.
 func (p *Pool) failLaneLocked(l *lane, cause error) {
-	l.state, l.quiet = laneDown, 0
+	l.state, l.quiet, l.rate = laneDown, 0, laneRate{}
 	for i := range l.conns.slots {
 		if s := &l.conns.slots[i]; s.alive() {
 			go s.conn.fail(cause) // It waits for a write in progress.

@@ -268,7 +268,7 @@ func (p *Pool) early(addr string, op Op, body proto.Message) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	key, a := p.laneForLocked(addr, a, false)
+	key, a := p.laneForLocked(addr, a, 0, false)
 	s := &a.slots[0]
 	s.pinned = true
 	if c, err := p.ready(key, s); c != nil || err != nil {

@@ -37,7 +37,7 @@ func (l *Leader) Relayed() bool {
 	defer p.mu.Unlock()
 	a := p.addrs[l.Addr()]
 	if a != nil && a.lane != nil {
-		a = a.lane.set.choose(false).conns
+		a = a.lane.set.choose(0, false).conns
 	}
 	return a != nil && a.slots[0].alive() && a.slots[0].conn.via != ""
 }

@@ -36,7 +36,7 @@ func (p *Pool) takeSerial(addr string, bulk bool) *serialConn {
 	if a == nil || p.closed {
 		return nil
 	}
-	key, a := p.laneForLocked(addr, a, bulk)
+	key, a := p.laneForLocked(addr, a, callBytes, bulk)
 	s := &a.serial
 	if last := len(s.idle) - 1; last >= 0 {
 		c := s.idle[last]

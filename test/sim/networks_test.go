@@ -174,3 +174,33 @@ func TestClientWithoutTheMainNetwork(t *testing.T) {
 		posixcheck.Must(t, f.Close(t.Context()))
 	})
 }
+
+func TestSlowNetworkCarriesFewShards(t *testing.T) {
+	testkit.Bulk(t)
+	simhost.Run(t, 1, func(t *testing.T, w *simhost.World) {
+		c := testcluster.New(t, testcluster.Options{World: w, Servers: 3, TLS: true, Networks: true})
+		cl := c.NewClient(t, client.Config{})
+		first, second := simnet.AddrIn(cl.Host.Machine.IP, 1), simnet.AddrIn(cl.Host.Machine.IP, 2)
+		const size, fast = 24 << 20, 80 << 20
+		// share returns the percentage of bytes that the second link carries once it has been timed.
+		share := func(rate int64) int64 {
+			defer w.Net.Narrow(first, fast)()
+			defer w.Net.Narrow(second, rate)()
+			for range 3 {
+				time.Sleep(11 * time.Second)
+				roundTrip(t, cl, size/4)
+			}
+			before1, before2 := w.Net.Carried(first), w.Net.Carried(second)
+			took := roundTrip(t, cl, size)
+			bytes1, bytes2 := w.Net.Carried(first)-before1, w.Net.Carried(second)-before2
+			t.Logf("second link at %d MiB/s: %d and %d bytes in %v", rate>>20, bytes1, bytes2, took)
+			return 100 * bytes2 / (bytes1 + bytes2)
+		}
+		if got := share(fast / 10); got > 12 {
+			t.Errorf("a link with a tenth of the rate carried %d%% of the bytes, want at most 12%%", got)
+		}
+		if got := share(fast); got < 40 {
+			t.Errorf("the link carried %d%% of the bytes after it became fast, want at least 40%%", got)
+		}
+	})
+}
