@@ -1,6 +1,7 @@
 package node
 
 import (
+	"log/slog"
 	"net"
 	"net/netip"
 	"os"
@@ -45,6 +46,7 @@ func (c *Config) parseNetworks() (networks []netip.Prefix, err error) {
 // ownRoute lists this server's addresses for its hellos. It is safe for concurrent use.
 type ownRoute struct {
 	host     wire.Network
+	log      *slog.Logger
 	networks []netip.Prefix
 	port     uint16
 	base     wire.Route // without paths
@@ -55,6 +57,8 @@ type ownRoute struct {
 	// it, so that the other servers report the path as failed.
 	addrs []netip.Addr
 	route *wire.Route
+	// warned has the networks that have been reported as matching several addresses.
+	warned []netip.Prefix
 }
 
 func (n *Node) newOwnRoute() (*ownRoute, error) {
@@ -65,7 +69,7 @@ func (n *Node) newOwnRoute() (*ownRoute, error) {
 	listening, _ := netip.ParseAddrPort(n.tcp.Addr().String())
 	r := &ownRoute{
 		host: n.cfg.Network, networks: networks, port: listening.Port(), addrs: make([]netip.Addr, len(networks)),
-		base: wire.Route{Node: n.cfg.NodeID, Addr: n.addr},
+		base: wire.Route{Node: n.cfg.NodeID, Addr: n.addr}, log: n.log,
 	}
 	if name, err := os.Hostname(); err == nil && n.cfg.advertiseDetected && isName(name) && name != "localhost" {
 		_, port, _ := net.SplitHostPort(n.addr)
@@ -86,9 +90,15 @@ func (r *ownRoute) current() *wire.Route {
 	}
 	local, route := wire.LocalAddrs(r.host), r.base
 	for i, network := range r.networks {
+		matches := addrsIn(network, local)
 		// A floating address comes after the interface's own, and must not replace it.
-		if at := slices.IndexFunc(local, network.Contains); at >= 0 && !slices.Contains(local, r.addrs[i]) {
-			r.addrs[i] = local[at]
+		if len(matches) > 0 && !slices.Contains(matches, r.addrs[i]) {
+			r.addrs[i] = matches[0]
+		}
+		if len(matches) > 1 && !slices.Contains(r.warned, network) {
+			r.warned = append(r.warned, network)
+			r.log.Warn("a network matches several local addresses, but only one carries data: list each interface's subnet in --networks",
+				"network", network, "addresses", matches, "using", r.addrs[i])
 		}
 		if r.addrs[i].IsValid() {
 			route.Paths = append(route.Paths, wire.Path{Addr: netip.AddrPortFrom(r.addrs[i], r.port), Network: network})
@@ -96,6 +106,24 @@ func (r *ownRoute) current() *wire.Route {
 	}
 	r.route, r.checked = &route, time.Now()
 	return r.route
+}
+
+// localRanges are the loopback and link-local ranges, which other machines usually cannot reach.
+var localRanges = []netip.Prefix{
+	netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128"),
+	netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fe80::/10"),
+}
+
+// addrsIn returns the addresses that the server may advertise in a network. It skips those in a
+// local range, unless the whole network lies in that range.
+func addrsIn(network netip.Prefix, local []netip.Addr) (matches []netip.Addr) {
+	for _, addr := range local {
+		excludes := func(r netip.Prefix) bool { return r.Contains(addr) && network.Bits() < r.Bits() }
+		if network.Contains(addr) && !slices.ContainsFunc(localRanges, excludes) {
+			matches = append(matches, addr)
+		}
+	}
+	return matches
 }
 
 // missing returns the networks in which the server has had no address since it started.

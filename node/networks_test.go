@@ -1,10 +1,14 @@
 package node
 
 import (
+	"log/slog"
+	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/wire"
 )
 
 func TestInvalidNetworks(t *testing.T) {
@@ -16,6 +20,45 @@ func TestInvalidNetworks(t *testing.T) {
 	} {
 		_, err := cfg.parseNetworks()
 		wantError(t, err, cfs.Usage, want)
+	}
+}
+
+// hostWithAddrs is a machine with fixed addresses.
+type hostWithAddrs struct {
+	wire.Network
+	wire.Interfaces
+	addrs []netip.Addr
+}
+
+func (h hostWithAddrs) LocalAddrs() []netip.Addr { return h.addrs }
+
+func TestWideNetworks(t *testing.T) {
+	var host hostWithAddrs
+	for addr := range strings.FieldsSeq("127.0.0.1 169.254.0.1 10.0.0.1 10.1.0.1 ::1 fe80::1 fd00::1") {
+		host.addrs = append(host.addrs, netip.MustParseAddr(addr))
+	}
+	for _, c := range []struct {
+		network, want string
+		warnings      int
+	}{
+		{"0.0.0.0/0", "10.0.0.1", 1},
+		{"10.0.0.0/8", "10.0.0.1", 1},
+		{"10.1.0.0/16", "10.1.0.1", 0},
+		{"::/0", "fd00::1", 0},
+		{"127.0.0.0/8", "127.0.0.1", 0},
+		{"169.254.0.0/24", "169.254.0.1", 0},
+	} {
+		var log strings.Builder
+		r := &ownRoute{
+			host: host, log: slog.New(slog.NewTextHandler(&log, nil)),
+			networks: []netip.Prefix{netip.MustParsePrefix(c.network)}, addrs: make([]netip.Addr, 1),
+		}
+		r.current()
+		r.checked = time.Time{} // A refresh must not repeat the warning.
+		got := r.current().Paths[0].Addr.Addr().String()
+		if warnings := strings.Count(log.String(), "several local addresses"); got != c.want || warnings != c.warnings {
+			t.Errorf("%s: advertises %s with %d warnings, want %s with %d", c.network, got, warnings, c.want, c.warnings)
+		}
 	}
 }
 
