@@ -3,6 +3,7 @@ package wire
 import (
 	"context"
 	"errors"
+	"slices"
 	"syscall"
 	"time"
 
@@ -116,6 +117,33 @@ func (p *Pool) askGuide(guide, addr string) *Peer {
 	}
 	p.cfg.Directory.add(r)
 	return &Peer{ClusterID: c.peer.ClusterID, route: r}
+}
+
+// refreshRoute asks a server for its route through a lane that is up. Only a hello carries the
+// route, and the pool does not dial again while its connections work.
+func (p *Pool) refreshRoute(s *laneSet) {
+	p.mu.Lock()
+	lanes, route, main := s.lanes, s.route, s.main()
+	i := slices.IndexFunc(lanes, func(l *lane) bool { return l.state == laneUp })
+	p.mu.Unlock()
+	if i < 0 {
+		return
+	}
+	t := p.target(lanes[i].key)
+	t.cfg.DialTimeout = locateTimeout
+	c, err := dialConn(p.ctx, t.addr, t.cfg, connOptional)
+	if err != nil {
+		return // A later failed probe tries again.
+	}
+	defer c.Close()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	sameServer := c.peer.NodeID == route.Node && c.peer.ClusterID == main.conns.cluster
+	// If s.route has changed, another dial has brought a route that may be newer than this one.
+	if sameServer && s.route == route {
+		p.cfg.Directory.noteServer(c.peer)
+		p.setRouteLocked(main.key, c.peer.route)
+	}
 }
 
 // noteDialLocked updates the lanes after a dial, which has given c or err.

@@ -86,6 +86,8 @@ type laneSet struct {
 	turn     int  // rotates the choice among equally loaded lanes
 	bulk     bool // it has carried shards
 
+	refreshedAt time.Time // when refreshRoute last began
+
 	settled  chan struct{} // closed when the first probes have ended
 	usedAt   time.Time
 	watched  bool          // a goroutine runs watchLanes

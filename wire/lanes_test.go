@@ -102,3 +102,32 @@ func TestPoolFindsServerByItsName(t *testing.T) {
 		}
 	})
 }
+
+func TestPoolLearnsChangedPath(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
+		const ip = "127.1.0.1"
+		net := simnet.New(1)
+		// No host has the second address, as if the server had just given it up.
+		var route atomic.Pointer[Route]
+		route.Store(&Route{Node: 1, Addr: ip + ":9400", Paths: []Path{pathOf(ip, 1), pathOf("127.1.0.2", 2)}})
+		serveRoute(t, net, ip, Identity{ClusterID: "a", NodeID: 1}, &Directory{Own: route.Load})
+		p := NewPool(DialConfig{Network: net.Host("127.1.0.9"), Hello: Identity{ClusterID: "a", NodeID: 9}}, 1)
+		defer p.Close()
+		failedAfterCalls := func() []FailedPath {
+			for range 25 {
+				if _, err := p.Call(t.Context(), ip+":9400", OpStatus, &wirepb.Empty{}, nil, nil, nil); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(time.Second)
+			}
+			return p.FailedPaths()
+		}
+		if failed := failedAfterCalls(); len(failed) != 1 {
+			t.Fatalf("failed paths before the change: %v, want one", failed)
+		}
+		route.Store(&Route{Node: 1, Addr: ip + ":9400", Paths: []Path{pathOf(ip, 1), pathOf(ip, 2)}})
+		if failed := failedAfterCalls(); len(failed) > 0 {
+			t.Errorf("failed paths after the change: %v, want none", failed)
+		}
+	})
+}

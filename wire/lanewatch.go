@@ -280,6 +280,11 @@ func (p *Pool) probe(l *lane) {
 		p.failLaneLocked(l, errLaneFailed)
 	case l.state == laneDown && l.set.otherUp(l):
 		l.failures++
+		mayHaveMoved := l.isNetwork() && l.failures >= reportedFailures
+		if mayHaveMoved && time.Since(l.set.refreshedAt) >= locatePause {
+			l.set.refreshedAt = time.Now()
+			go p.refreshRoute(l.set)
+		}
 	}
 }
 
