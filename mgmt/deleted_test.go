@@ -124,7 +124,7 @@ func TestUndoRestoresWholeTreesAndExposesNothing(t *testing.T) {
 		names            uint64
 		restore, warning string
 	}{
-		"tree":         {4, "cfs:/undo before tree", ""},
+		"tree":         {4, "cfs:/undo before tree", `"/undo/.snapshots/within" may have newer contents`},
 		"grown":        {2, "cfs:/undo before grown", "lacks 1 of 2"},
 		"late":         {2, "cfs:/undo within late", "lacks 1 of 2"},
 		"alice/key":    {0, "--to cfs:/undo/alice/key cfs:/undo within moved/key", ""},

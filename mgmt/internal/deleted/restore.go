@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -42,10 +43,38 @@ func addSnapshots(ctx context.Context, cluster *admin.Client, rows []match, reco
 	}
 	// Of the snapshots from within the removal of a tree, the oldest has the most.
 	for _, s := range slices.Backward(snapshots) {
-		within := func(m *match) bool { return m.firstIndex() <= s.ID && s.ID < m.Index }
-		if err := addSnapshot(ctx, cluster, &s, rows, records, within); err != nil {
+		if err := addSnapshot(ctx, cluster, &s, rows, records, takenDuring(&s)); err != nil {
 			return err
 		}
+	}
+	return warnOfNewerSnapshots(ctx, cluster, snapshots, rows, records)
+}
+
+// takenDuring returns a function that reports whether s was taken during the removal of a row's
+// tree.
+func takenDuring(s *admin.Snapshot) func(*match) bool {
+	return func(m *match) bool { return m.firstIndex() <= s.ID && s.ID < m.Index }
+}
+
+// warnOfNewerSnapshots names the newest snapshot from within the removal of each tree, unless the
+// record offers it. Writes have no records, so the tree's first removals may be unrelated to the
+// rest, and its files may have changed in between. The snapshots must be sorted newest first.
+func warnOfNewerSnapshots(ctx context.Context, cluster *admin.Client, snapshots []admin.Snapshot, rows []match, records []Record) error {
+	newest := make([]Record, len(records))
+	for _, s := range snapshots {
+		if err := addSnapshot(ctx, cluster, &s, rows, newest, takenDuring(&s)); err != nil {
+			return err
+		}
+	}
+	for i := range records {
+		r, newer := &records[i], newest[i].Snapshot
+		if newer == "" || newer == r.Snapshot {
+			continue
+		}
+		if r.Warning != "" {
+			r.Warning += "; "
+		}
+		r.Warning += fmt.Sprintf("the snapshot %q may have newer contents, but lacks the names that were removed before it was taken", newer)
 	}
 	return nil
 }
