@@ -2,7 +2,9 @@ package admin
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -10,27 +12,100 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// sharedBits are the bits of a directory's mode that let users besides its owner list or enter it.
-const sharedBits = 0o055
+// The encoding of an ACL in an extended attribute; see linux/posix_acl_xattr.h.
+const (
+	aclHeaderSize = 4
+	aclEntrySize  = 8
 
-// pathStep is an inode on a path, with what decides who gets past it.
+	aclUser     = 0x02
+	aclGroupObj = 0x04
+	aclGroup    = 0x08
+)
+
+// pathStep is an inode on a path, with the users who get past it.
 type pathStep struct {
 	cfs.Attr
+	searchRights
 	path string
-	acl  string
 }
 
-func (s *pathStep) admitsAll() bool { return s.Mode&sharedBits == sharedBits && s.acl == "" }
+// searchRights holds the effective search permission of each entry of a directory's ACL. A user's
+// own entry decides. Without one, any of the user's groups that have an entry may grant the
+// permission. If none has an entry, others applies.
+type searchRights struct {
+	users, groups map[uint32]bool
+	others        bool
+}
 
-// admitsNoMoreThan reports whether everyone who gets past s would get past other. It errs towards
-// false.
-func (s *pathStep) admitsNoMoreThan(other *pathStep) bool {
-	if s.UID != other.UID && s.UID != 0 {
-		return false
+// newSearchRights returns the rights that result from a directory's attributes and its encoded
+// access ACL, which may be empty.
+func newSearchRights(a *cfs.Attr, acl []byte) searchRights {
+	mask := a.Mode&0o010 != 0
+	r := searchRights{users: map[uint32]bool{}, groups: map[uint32]bool{}, others: a.Mode&0o001 != 0}
+	if len(acl) <= aclHeaderSize || a.Mode&0o070 == 0 { // Linux ignores an ACL whose mask is empty.
+		r.groups[a.GID] = mask
+	} else {
+		for e := acl[aclHeaderSize:]; len(e) >= aclEntrySize; e = e[aclEntrySize:] {
+			granted, id := mask && e[2]&1 != 0, binary.LittleEndian.Uint32(e[4:])
+			switch binary.LittleEndian.Uint16(e) {
+			case aclUser:
+				r.users[id] = granted
+			case aclGroupObj:
+				r.groups[a.GID] = granted
+			case aclGroup:
+				r.groups[id] = r.groups[id] || granted
+			}
+		}
 	}
-	shared := s.Mode & sharedBits
-	sameUsers := s.GID == other.GID && s.acl == other.acl
-	return shared == 0 || sameUsers && shared&^other.Mode == 0
+	// The owner can change the mode, and user 0 needs no permission.
+	r.users[a.UID], r.users[0] = true, true
+	return r
+}
+
+// someGroupGets reports whether a user without an entry can get that result, given suitable groups.
+func (r *searchRights) someGroupGets(result bool) bool {
+	return r.others == result || slices.Contains(slices.Collect(maps.Values(r.groups)), result)
+}
+
+func (r *searchRights) admitsAll() bool {
+	return r.admitsAllOf(&searchRights{others: true})
+}
+
+// admitsAllOf reports whether r admits every user whom other admits, whatever the user's groups.
+func (r *searchRights) admitsAllOf(other *searchRights) bool {
+	mayRefuse, otherMayAdmit := r.someGroupGets(false), other.someGroupGets(true)
+	for uid, granted := range r.users {
+		otherGranted, listed := other.users[uid]
+		if !listed {
+			otherGranted = otherMayAdmit
+		}
+		if otherGranted && !granted {
+			return false
+		}
+	}
+	if !mayRefuse {
+		return true
+	}
+	for uid, granted := range other.users {
+		if granted && !r.users[uid] {
+			return false
+		}
+	}
+	for gid, granted := range other.groups {
+		if granted && !r.groups[gid] {
+			return false
+		}
+	}
+	if !other.others {
+		return true
+	}
+	// A group that r refuses must not count among the others there.
+	for gid, granted := range r.groups {
+		if _, listed := other.groups[gid]; !granted && !listed {
+			return false
+		}
+	}
+	return r.others
 }
 
 // CheckRestore returns an error of kind cfs.Denied if more users could reach the file or directory
@@ -65,7 +140,7 @@ func (c *Client) CheckRestore(ctx context.Context, s *Snapshot, sub, target stri
 	}
 	covers = append(covers, created...)
 	for _, g := range guards {
-		if !g.admitsAll() && !slices.ContainsFunc(covers, func(step pathStep) bool { return step.admitsNoMoreThan(&g) }) {
+		if !g.admitsAll() && !slices.ContainsFunc(covers, func(step pathStep) bool { return g.admitsAllOf(&step.searchRights) }) {
 			return cfs.Errorf("", cfs.Denied, "more users might reach %q than could get past %q (owner %d, group %d, mode %04o)",
 				target, g.path, g.UID, g.GID, g.Mode&0o7777)
 		}
@@ -104,13 +179,14 @@ func (c *Client) pathSteps(ctx context.Context, name string) (steps []pathStep, 
 			return nil, err
 		}
 		step := pathStep{Attr: a.Attr, path: walked}
+		var acl []byte
 		if step.IsDir() && !step.Ino.IsSnapshotsDir() {
-			acl, err := c.Xattr(ctx, step.Ino, cfs.XattrACLAccess)
+			acl, err = c.Xattr(ctx, step.Ino, cfs.XattrACLAccess)
 			if err != nil && !errors.Is(err, cfs.NoAttr) {
 				return nil, err
 			}
-			step.acl = string(acl)
 		}
+		step.searchRights = newSearchRights(&step.Attr, acl)
 		if steps = append(steps, step); len(rest) == 0 || !step.IsDir() || !cfs.ValidName(rest[0]) {
 			return steps, nil
 		}
