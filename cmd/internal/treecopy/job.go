@@ -44,6 +44,11 @@ type Job struct {
 	LeftOut map[string]bool
 	// Visit, if set, is called on the caller's goroutine for each directory of the copy.
 	Visit func(Directory)
+	// CheckDir, if set, is called on the caller's goroutine before the job adds a missing name to an
+	// existing directory. If it returns an error of kind cfs.Denied, the name fails. Any other error
+	// ends the job. It is not called for a file or directory that only its owner can use. A directory
+	// that has the permissions of its source passes without a call if its parent in the copy does.
+	CheckDir func(path string) error
 	// Failed, if set, is called on the caller's goroutine with the error of each name that fails.
 	Failed func(error)
 	// DryRun changes nothing.

@@ -43,6 +43,9 @@ type entry struct {
 	// ino is the inode that has the name in the end. It is 0 until the writer has published a new one.
 	ino cfs.Ino
 
+	checked bool  // Job.CheckDir has decided on the directory
+	refusal error // its decision
+
 	unreadable error  // why old could not be compared with src, or nil
 	frees      *inode // the old inode, if publishing the copy deletes it
 	counted    Action // what the result has counted for the name, or empty

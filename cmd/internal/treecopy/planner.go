@@ -2,6 +2,7 @@ package treecopy
 
 import (
 	"context"
+	"errors"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -153,6 +154,12 @@ func (p *planner) restore(ctx context.Context, e *entry) error {
 	case e.old == nil && e.name() == cfs.SnapshotsDirName && e.parent.old != nil && e.parent.old.HasSnapshots:
 		return p.record(ctx, Keep, e)
 	case e.old == nil:
+		if err := p.checkPlace(e); errors.Is(err, cfs.Denied) {
+			p.failures.add(e, pathError(e.path, err))
+			return nil
+		} else if err != nil {
+			return pathError(e.path, err)
+		}
 	case e.old.IsDir() && e.src.IsDir():
 		return p.restoreDir(ctx, e)
 	case e.equal && (p.adopt(e) || !p.overwrites(e)):
@@ -179,6 +186,29 @@ func (p *planner) restore(ctx context.Context, e *entry) error {
 		return nil
 	}
 	return p.create(ctx, e)
+}
+
+// checkPlace applies Job.CheckDir to a missing name.
+func (p *planner) checkPlace(e *entry) error {
+	private := e.src.Mode&0o077 == 0
+	if p.CheckDir == nil || e.parent.old == nil || private {
+		return nil
+	}
+	return p.checkDir(e.parent)
+}
+
+// checkDir returns the result of Job.CheckDir for an existing directory, and caches it.
+func (p *planner) checkDir(dir *entry) error {
+	if dir.checked {
+		return dir.refusal
+	}
+	dir.checked = true
+	belowTop := dir.parent != nil && dir.parent.src != nil
+	if belowTop && dir.equal && p.checkDir(dir.parent) == nil {
+		return nil
+	}
+	dir.refusal = p.CheckDir(dir.path)
+	return dir.refusal
 }
 
 // adopt makes an unchanged file the copy of its source. It returns false if that would give the

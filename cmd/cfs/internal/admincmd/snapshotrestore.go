@@ -67,17 +67,35 @@ copy itself, except that a file goes into an existing directory. Missing parents
 	return cmd
 }
 
-// checkOriginalPlace refuses to restore a SUBPATH to its old path if that is now open to more
-// users. Another user's directory may have taken the name of its parent.
+// checkOriginalPlace keeps a job from restoring files to old paths that are now open to more users.
+// Another user's directory may have taken the name of a parent. It either refuses the job, or makes
+// the job check each existing directory that it adds a name to.
 func (r *adminRun) checkOriginalPlace(s *admin.Snapshot, job *treecopy.Job) error {
-	if job.Sub == "." {
-		return nil
+	check := func(sub string) error {
+		err := r.CheckRestore(r.ctx, s, sub, path.Join(s.Path, sub), job.Overwrite)
+		if errors.Is(err, cfs.Denied) {
+			return cfs.Errorf("", cfs.Denied, "%v: choose the place with --to", err)
+		}
+		return err
 	}
-	err := r.CheckRestore(r.ctx, s, job.Sub, path.Join(s.Path, job.Sub), job.Overwrite)
-	if errors.Is(err, cfs.Denied) {
-		return cfs.Errorf("", cfs.Denied, "%v: choose the place with --to", err)
+	if job.Overwrite { // The directories of the copy get their permissions from the snapshot.
+		if job.Sub == "." {
+			return nil
+		}
+		return check(job.Sub)
 	}
-	return err
+	if _, err := r.Lookup(r.ctx, path.Join(s.Path, job.Sub)); err != nil {
+		// The whole copy is new. If the error has another cause, the check returns it.
+		return check(job.Sub)
+	}
+	job.CheckDir = func(dir string) error {
+		sub, err := filepath.Rel(job.Dir, dir)
+		if err != nil {
+			return err
+		}
+		return check(sub)
+	}
+	return nil
 }
 
 // RestoredSnapshot is the result of "cfs admin snapshot restore".

@@ -111,14 +111,27 @@ func TestRestoreRefusesAPlaceThatIsMoreOpen(t *testing.T) {
 		private := create(cfs.RootIno, "latest", cfs.ModeDir|0o700)
 		create(private, "key", cfs.ModeRegular|0o644)
 		create(private, "own", cfs.ModeRegular|0o600)
+		create(create(private, "sub", cfs.ModeDir|0o755), "deep", cfs.ModeRegular|0o644)
+		public := create(cfs.RootIno, "public", cfs.ModeDir|0o755)
+		create(public, "file", cfs.ModeRegular|0o644)
 		run("snapshot create / s", 0, "Created")
+		if err := c.Unlink(ctx, cfs.Cred{}, public, "file"); err != nil {
+			t.Fatal(err)
+		}
 		if err := c.Rename(ctx, cfs.Cred{}, cfs.RootIno, "latest", cfs.RootIno, "old", 0); err != nil {
 			t.Fatal(err)
 		}
-		create(cfs.RootIno, "latest", cfs.ModeDir|0o755)
+		create(create(cfs.RootIno, "latest", cfs.ModeDir|0o755), "sub", cfs.ModeDir|0o755)
 		run("snapshot restore / s latest/key", 1, "more users")
-		run("snapshot restore / s latest", 1, "more users")
 		run("snapshot restore / s latest/own", 0, "Restored 1 name")
+		run("snapshot restore / s latest", 1, "more users")
+		run("snapshot restore / s --dry-run", 1, `"/latest/sub/deep": more users`)
+		run("snapshot restore / s", 1, `"/latest/key": more users`)
+		run("snapshot restore / s public", 0, "Restored 0 names")
 		run("snapshot restore / s latest/key --to /latest/key", 0, "Restored 1 name")
+		run("snapshot restore / s latest/sub --to /latest/sub", 0, "Restored 1 name")
+		// Nothing is missing from the open directory now.
+		run("snapshot restore / s", 0, "Restored 0 names")
+		run("snapshot restore / s latest", 0, "Restored 0 names")
 	})
 }
