@@ -38,11 +38,11 @@ func TestDeletedNamesTheUserAndTheSnapshot(t *testing.T) {
 
 	const restore = "cfs admin snapshot restore "
 	want := []string{
-		"removed /del/b/moved  " + restore + "--to cfs:/del/b/moved.restored cfs:/del second a/moved",
+		"removed /del/b/moved  " + restore + "--check-access --to cfs:/del/b/moved.restored cfs:/del second a/moved",
 		"renamed /del/a /del/b " + restore + "cfs:/del second a",
-		"replaced /del/a/old  " + restore + "--to cfs:/del/b/old.restored cfs:/del second a/old",
+		"replaced /del/a/old  " + restore + "--check-access --to cfs:/del/b/old.restored cfs:/del second a/old",
 		"renamed /del/a/new /del/a/old ",
-		"removed /del/a/it's  " + restore + `--to $'cfs:/del/b/it\x27s' cfs:/del second $'a/it\x27s'`,
+		"removed /del/a/it's  " + restore + `--check-access --to $'cfs:/del/b/it\x27s' cfs:/del second $'a/it\x27s'`,
 	}
 	list := func(path string) (lines []string) {
 		result, err := s.local.Deleted(ctx, path, 0, 0)
@@ -127,9 +127,9 @@ func TestUndoRestoresWholeTreesAndExposesNothing(t *testing.T) {
 		"tree":         {4, "cfs:/undo before tree", `"/undo/.snapshots/within" may have newer contents`},
 		"grown":        {2, "cfs:/undo before grown", "lacks 1 of 2"},
 		"late":         {2, "cfs:/undo within late", "lacks 1 of 2"},
-		"alice/key":    {0, "--to cfs:/undo/alice/key cfs:/undo within moved/key", ""},
+		"alice/key":    {0, "--check-access --to cfs:/undo/alice/key cfs:/undo within moved/key", ""},
 		"opened/key":   {0, "", "more users"},
-		"gone":         {2, "--to cfs:/undo/gone.restored cfs:/undo within gone", ""},
+		"gone":         {2, "--check-access --to cfs:/undo/gone.restored cfs:/undo within gone", ""},
 		"gone/sub/key": {0, "", "more users"},
 	} {
 		records := search(name, 2)

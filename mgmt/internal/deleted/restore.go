@@ -119,11 +119,12 @@ func restorePrefix(s *admin.Snapshot, flags string) string {
 }
 
 // restoreCommand returns the command that copies the file sub of a snapshot to target. The command
-// changes no existing file.
+// changes no existing file. It checks the target again, because permissions can change before it
+// runs.
 func restoreCommand(s *admin.Snapshot, sub, target string) string {
 	var flags string
 	if path.Join(s.Path, sub) != target {
-		flags = "--to " + printable.ShellWord("cfs:"+target) + " "
+		flags = "--check-access --to " + printable.ShellWord("cfs:"+target) + " "
 	}
 	if strings.HasPrefix(sub, "-") {
 		sub = "./" + sub

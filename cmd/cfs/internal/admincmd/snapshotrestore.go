@@ -23,6 +23,7 @@ import (
 func (f *adminFlags) snapshotRestoreCommand() *cobra.Command {
 	var job treecopy.Job
 	var to string
+	var checkAccess bool
 	var settings settingsFlags
 	const short = "copy a snapshot, or its file or directory SUBPATH, back by reference"
 	var cmd *cobra.Command
@@ -45,8 +46,14 @@ func (f *adminFlags) snapshotRestoreCommand() *cobra.Command {
 			if job.To, err = r.clusterPath(to); err != nil {
 				return err
 			}
-		} else if err := r.checkOriginalPlace(s, &job); err != nil {
-			return err
+			if checkAccess && job.Sub == "." {
+				return cli.Usage("--check-access", "with --to, it needs a SUBPATH")
+			}
+		}
+		if job.To == "" || checkAccess {
+			if err := r.checkDestination(s, &job); err != nil {
+				return err
+			}
 		}
 		return r.restoreSnapshot(job, settings)
 	})
@@ -61,20 +68,31 @@ With --to DIR/, SUBPATH is restored into DIR under its own name. Without the sla
 copy itself, except that a file goes into an existing directory. Missing parents are created.` + settingsHelp + pathHelp
 	settings.add(cmd)
 	cmd.Flags().StringVar(&to, "to", "", "restore to this path; with a final slash, SUBPATH goes into it")
+	cmd.Flags().BoolVar(&checkAccess, "check-access", false, "with --to, skip files that more users could reach there")
 	cmd.Flags().BoolVar(&job.Overwrite, "overwrite", false, "replace files that have changed since the snapshot")
 	cmd.Flags().BoolVar(&job.Delete, "delete", false, "delete files that are not in the snapshot")
 	cmd.Flags().BoolVar(&job.DryRun, "dry-run", false, "list the changes without making them")
 	return cmd
 }
 
-// checkOriginalPlace keeps a job from restoring files to old paths that are now open to more users.
+// checkDestination keeps a job from restoring files to paths that are open to more users.
 // Another user's directory may have taken the name of a parent. It either refuses the job, or makes
 // the job check each existing directory that it adds a name to.
-func (r *adminRun) checkOriginalPlace(s *admin.Snapshot, job *treecopy.Job) error {
-	check := func(sub string) error {
-		err := r.CheckRestore(r.ctx, s, sub, path.Join(s.Path, sub), job.Overwrite)
+func (r *adminRun) checkDestination(s *admin.Snapshot, job *treecopy.Job) error {
+	top, remedy := job.To, "choose another place, or omit --check-access"
+	if top == "" {
+		top, remedy = path.Join(job.Dir, job.Sub), "choose the place with --to"
+	} else if job.Into {
+		top = path.Join(top, path.Base(job.Sub))
+	}
+	check := func(target string) error {
+		rel, err := filepath.Rel(top, target)
+		if err != nil {
+			return err
+		}
+		err = r.CheckRestore(r.ctx, s, path.Join(job.Sub, rel), target, job.Overwrite)
 		if errors.Is(err, cfs.Denied) {
-			return cfs.Errorf("", cfs.Denied, "%v: choose the place with --to", err)
+			return cfs.Errorf("", cfs.Denied, "%v: %s", err, remedy)
 		}
 		return err
 	}
@@ -82,19 +100,13 @@ func (r *adminRun) checkOriginalPlace(s *admin.Snapshot, job *treecopy.Job) erro
 		if job.Sub == "." {
 			return nil
 		}
-		return check(job.Sub)
+		return check(top)
 	}
-	if _, err := r.Lookup(r.ctx, path.Join(s.Path, job.Sub)); err != nil {
+	if _, err := r.Lookup(r.ctx, top); err != nil {
 		// The whole copy is new. If the error has another cause, the check returns it.
-		return check(job.Sub)
+		return check(top)
 	}
-	job.CheckDir = func(dir string) error {
-		sub, err := filepath.Rel(job.Dir, dir)
-		if err != nil {
-			return err
-		}
-		return check(sub)
-	}
+	job.CheckDir = check
 	return nil
 }
 

@@ -128,6 +128,11 @@ func TestRestoreRefusesAPlaceThatIsMoreOpen(t *testing.T) {
 		run("snapshot restore / s --dry-run", 1, `"/latest/sub/deep": more users`)
 		run("snapshot restore / s", 1, `"/latest/key": more users`)
 		run("snapshot restore / s public", 0, "Restored 0 names")
+		for _, args := range []string{"latest/key --to /public/key", "latest/key --to /public", "latest/key --to /public/", "latest --to /public"} {
+			run("snapshot restore --check-access / s "+args, 1, "more users")
+		}
+		run("snapshot restore --check-access / s latest/key --to /old/copy", 0, "Restored 1 name")
+		run("snapshot restore --check-access / s --to /copy", 2, "needs a SUBPATH")
 		run("snapshot restore / s latest/key --to /latest/key", 0, "Restored 1 name")
 		run("snapshot restore / s latest/sub --to /latest/sub", 0, "Restored 1 name")
 		// Nothing is missing from the open directory now.
