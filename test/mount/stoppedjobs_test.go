@@ -195,7 +195,9 @@ func stopLogin(m *jobMachine, name string) {
 		"touch done", "mkdir new", "ln in link", "ln -s in link", "mkfifo fifo", "mv in moved", "rm in", "rmdir dir", "echo >>in", "truncate -s 0 in",
 		"touch -c in", "chmod 600 in", "chmod 700 dir", "sync .", "setsid -w touch done",
 	} {
-		m.want(!in(job, change) && !in(job, change), change+" fails twice")
+		for range 2 { // No attempt uses the error up.
+			m.want(!in(job, change), change+" fails")
+		}
 	}
 	m.want(in(job, "grep -q input in && ls >/dev/null && flock in true && sync in"), "the job reads and locks")
 	if slices.Contains(m.args, harness.OverDev) { // A new mount ends all descriptors.

@@ -10,8 +10,8 @@ import (
 )
 
 func TestEveryNounHasList(t *testing.T) {
-	// A cluster has exactly one of each of these, so they have "show" or "status".
-	singletons := []string{"redundancy", "replication", "shared-writes", "upgrade"}
+	// A cluster has exactly one of each of these, so there is nothing to list.
+	singletons := []string{"clock", "redundancy", "replication", "shared-writes", "upgrade"}
 	for _, noun := range New().Commands() {
 		if !noun.HasSubCommands() || slices.Contains(singletons, noun.Name()) {
 			continue
