@@ -28,6 +28,10 @@ func (c *Client) ClearLosses() {
 	c.ledger.Clear(cfs.AnyUser, func(loss.Writer) bool { return true })
 }
 
+// ContinueAfterLosses keeps a loss from stopping a client with Config.WriteBehind. It is for a
+// server of many callers, whose protocol reports losses. It must precede the first loss.
+func (c *Client) ContinueAfterLosses() { c.ledger.SetPolicy(loss.StopNobody) }
+
 // NamesLost returns the error of a change to an inode's name or entries that was lost since a time,
 // even if it has been reported. An fsync of a descriptor that was open then must fail. After very
 // many losses it may report one that did not affect the inode.

@@ -48,6 +48,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	cfg.Client.ContinueAfterLosses()
 	s := &Server{cfg: cfg, observer: observe.New(cfg.Client.Traces(), cfg.Logger)}
 	for _, step := range []func(context.Context) error{
 		s.openExports, s.loadRecords, s.listen, s.addPrograms, s.addNFS4, s.addLockManager, s.registerMetrics, s.serve, s.publish,

@@ -70,6 +70,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.UploadExpiry = cmp.Or(cfg.UploadExpiry, DefaultUploadExpiry)
+	cfg.Client.ContinueAfterLosses()
 	s := &Server{cfg: cfg, observer: newObserver(cfg.Logger)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.memory = budget.New(cfg.Memory() - cfg.Memory()/largeBufferShare)

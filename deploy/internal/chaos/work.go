@@ -142,6 +142,7 @@ func (w *siteWork) setUp(ctx context.Context, s sitePlan, dir string, rng *rand.
 		if err != nil {
 			return err
 		}
+		c.ContinueAfterLosses() // The result counts expired sessions.
 		w.clients, w.sessions = append(w.clients, c), append(w.sessions, c.Session())
 		if i >= linear.Clients {
 			w.shared = append(w.shared, &sharedWorker{c: c, root: shared, rng: rand.New(rand.NewPCG(rng.Uint64(), 0))})
