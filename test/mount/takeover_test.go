@@ -539,7 +539,7 @@ func TestSuspendKeepsUnreportedError(t *testing.T) {
 	must(t, err)
 	state.Close()
 	d.Close(nil)
-	if err := posixcheck.Open(t, path, os.O_RDWR, 0).Sync(); !errors.Is(err, unix.EIO) {
+	if err := posixcheck.Open(t, path, os.O_RDONLY, 0).Sync(); !errors.Is(err, unix.EIO) {
 		t.Errorf("the first fsync after a lost write returns %v, want EIO", err)
 	}
 }
