@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -155,6 +156,7 @@ func (m *model) verify(when string) {
 	defer root.Close()
 	if m.bearable != nil {
 		harness.ClearLosses(m.t, m.point)
+		m.removeIncomplete(root)
 	}
 	var bytesRead int64
 	files := 0
@@ -196,6 +198,23 @@ func (m *model) verify(when string) {
 	m.t.Logf("%s: %d files of %d bytes in all were read and compared", when, files, bytesRead)
 	if m.t.Failed() {
 		m.t.FailNow()
+	}
+}
+
+// removeIncomplete removes the files that a crash has left unreadable on the mount.
+func (m *model) removeIncomplete(root *os.Root) {
+	incomplete := harness.IncompleteFiles(m.t, m.point)
+	for _, w := range m.workers {
+		remove := func(f *fileModel) bool {
+			if !incomplete[filepath.Join("/", m.dir, f.name)] {
+				return false
+			}
+			m.t.Logf("%s is incomplete", f.name)
+			must(m.t, root.Remove(f.name))
+			w.gone = append(w.gone, f.name)
+			return true
+		}
+		w.files, w.old = slices.DeleteFunc(w.files, remove), slices.DeleteFunc(w.old, remove)
 	}
 }
 
