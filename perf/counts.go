@@ -17,6 +17,8 @@ const (
 	countDevices = 2
 	// idleTime is how long background activity is measured: two lease watches, four heartbeats.
 	idleTime = 2 * time.Second
+	// quietTime is three periods of the leader's background work.
+	quietTime = 300 * time.Millisecond
 	// noHedgeEnv disables a mount's hedged reads, whose number depends on load.
 	noHedgeEnv = "CLAUDEFS_NO_HEDGE"
 )
@@ -171,5 +173,28 @@ func (b *countBench) round(ctx context.Context, w countWorkload) (Values, error)
 	v := Values{Seconds: mountAfter.at.Sub(mountBefore.at).Seconds()}
 	b.mountSource.perOp(v, mountBefore, mountAfter, w.ops)
 	b.serverSource.perOp(v, serversBefore, serversAfter, w.ops)
-	return v, b.other.unmount()
+	if w.prepare == nil {
+		return v, nil
+	}
+	if err := b.other.unmount(); err != nil {
+		return nil, err
+	}
+	return v, b.awaitQuietLog(ctx)
+}
+
+// awaitQuietLog waits until the servers have deleted the rows of an ended session, which would
+// otherwise count for the next workload.
+func (b *countBench) awaitQuietLog(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
+	defer cancel()
+	for last := -1.0; ; {
+		r, err := b.serverSource.read(ctx)
+		if err != nil || r.totals[LogEntries] == last {
+			return err
+		}
+		last = r.totals[LogEntries]
+		if err := pause(ctx, quietTime); err != nil {
+			return cfs.E("wait for the servers to become idle", cfs.KindOf(err), err)
+		}
+	}
 }
