@@ -39,7 +39,8 @@ type Load struct {
 }
 
 // OpStats holds the rate and latency of one kind of operation or one commit stage. Quantiles are
-// rounded up to the bounds of a histogram whose buckets double.
+// estimates from a histogram: within a tenth if the servers send fine counts, and otherwise within
+// a half.
 type OpStats struct {
 	Name      string  `json:"name"`
 	PerSecond float64 `json:"per_second"`
@@ -123,10 +124,10 @@ func (c *Client) sampleCounters(ctx context.Context) (*counterSample, error) {
 func counterDeltas(old, now []*wirepb.OpStats) map[string]top.Figures {
 	deltas := map[string]top.Figures{}
 	for _, o := range now {
-		deltas[o.Name] = top.Figures{Count: o.Count, TotalNS: o.TotalNs, Buckets: o.Buckets}
+		deltas[o.Name] = top.Figures{Count: o.Count, TotalNS: o.TotalNs, Buckets: o.Buckets, Fine: o.Fine}
 	}
 	for _, o := range old {
-		deltas[o.Name] = deltas[o.Name].Since(top.Figures{Count: o.Count, TotalNS: o.TotalNs, Buckets: o.Buckets})
+		deltas[o.Name] = deltas[o.Name].Since(top.Figures{Count: o.Count, TotalNS: o.TotalNs, Buckets: o.Buckets, Fine: o.Fine})
 	}
 	return deltas
 }

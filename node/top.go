@@ -64,7 +64,7 @@ func (d *dispatch) serveStore(ctx context.Context, r *wire.Request) (wire.Respon
 func (s *shardOps) addTo(r *wirepb.TopReply) *wirepb.TopReply {
 	for _, op := range []wire.Op{wire.OpPutShard, wire.OpGetShard, wire.OpDeleteShards, wire.OpListShards, wire.OpReportShard} {
 		if f := s.of(op).Read(); f.Count > 0 {
-			r.Ops = append(r.Ops, &wirepb.OpStats{Name: op.String(), Count: f.Count, TotalNs: f.TotalNS, Buckets: f.Buckets, Bytes: s.of(op).bytes.Load()})
+			r.Ops = append(r.Ops, &wirepb.OpStats{Name: op.String(), Count: f.Count, TotalNs: f.TotalNS, Buckets: f.Buckets, Fine: f.Fine, Bytes: s.of(op).bytes.Load()})
 		}
 	}
 	return r

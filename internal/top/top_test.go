@@ -22,7 +22,7 @@ func TestHist(t *testing.T) {
 	if f.Count != 100 || f.TotalNS != 98*3000+1e6 || !slices.Equal(f.Buckets, []uint64{1, 0, 98, 0, 0, 0, 0, 0, 0, 0, 1}) {
 		t.Errorf("%+v", f)
 	}
-	for q, want := range map[float64]time.Duration{0: time.Microsecond, 0.5: 4 * time.Microsecond, 0.99: 4 * time.Microsecond, 1: 1024 * time.Microsecond} {
+	for q, want := range map[float64]time.Duration{0: 62, 0.5: 3125, 0.99: 3125, 1: 992 * time.Microsecond} {
 		if got := f.Quantile(q); got != want {
 			t.Errorf("quantile %v is %v, want %v", q, got, want)
 		}

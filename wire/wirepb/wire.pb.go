@@ -10253,6 +10253,7 @@ type OpStats struct {
 	TotalNs       uint64                 `protobuf:"varint,3,opt,name=total_ns,json=totalNs,proto3" json:"total_ns,omitempty"`
 	Buckets       []uint64               `protobuf:"varint,4,rep,packed,name=buckets,proto3" json:"buckets,omitempty"` // counts by the power of two of the microseconds
 	Bytes         uint64                 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`            // of the shards that were written or read
+	Fine          []uint64               `protobuf:"varint,6,rep,packed,name=fine,proto3" json:"fine,omitempty"`       // counts by the eight equal parts of each bucket; absent before 0.6.0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10320,6 +10321,13 @@ func (x *OpStats) GetBytes() uint64 {
 		return x.Bytes
 	}
 	return 0
+}
+
+func (x *OpStats) GetFine() []uint64 {
+	if x != nil {
+		return x.Fine
+	}
+	return nil
 }
 
 type HotDir struct {
@@ -13767,13 +13775,14 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\tuptime_ms\x18\x03 \x01(\x04R\buptimeMs\x12(\n" +
 	"\x03ops\x18\x04 \x03(\v2\x16.claudefs.wire.OpStatsR\x03ops\x12)\n" +
 	"\x04dirs\x18\x05 \x03(\v2\x15.claudefs.wire.HotDirR\x04dirs\x12.\n" +
-	"\x06stages\x18\x06 \x03(\v2\x16.claudefs.wire.OpStatsR\x06stages\"~\n" +
+	"\x06stages\x18\x06 \x03(\v2\x16.claudefs.wire.OpStatsR\x06stages\"\x92\x01\n" +
 	"\aOpStats\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12\x19\n" +
 	"\btotal_ns\x18\x03 \x01(\x04R\atotalNs\x12\x18\n" +
 	"\abuckets\x18\x04 \x03(\x04R\abuckets\x12\x14\n" +
-	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\",\n" +
+	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\x12\x12\n" +
+	"\x04fine\x18\x06 \x03(\x04R\x04fine\",\n" +
 	"\x06HotDir\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x06R\x03ino\x12\x10\n" +
 	"\x03ops\x18\x02 \x01(\x04R\x03ops\"^\n" +

@@ -171,7 +171,7 @@ func testTop(t *testing.T) {
 	if len(d.Ops) != 2 || d.Ops[0].Name != "create" || d.Ops[1].Name != "put_shard" || d.Leader != 2 || len(d.Failed) != 0 {
 		t.Fatalf("%+v", d)
 	}
-	if o := d.Ops[0]; o.MeanNS != 3e6 || o.P50NS != 4096e3 || o.P99NS != 4096e3 || int(o.PerSecond*d.Seconds+0.5) != 200 {
+	if o := d.Ops[0]; o.MeanNS != 3e6 || o.P50NS != 3072e3 || o.P99NS != 3072e3 || int(o.PerSecond*d.Seconds+0.5) != 200 {
 		t.Errorf("%+v", o)
 	}
 	// two for each server with an earlier sample
