@@ -164,6 +164,9 @@ func describeVolumeOp(op *cfs.Op) string {
 		return text
 	case cfs.OpSetOwnerQuota:
 		q := ops.AsSetOwnerQuota(op)
+		if q.OwnerID == uint64(cfs.DefaultOwner) {
+			return fmt.Sprintf("default %v quota set", q.OwnerKind)
+		}
 		return fmt.Sprintf("quota set for %v %d", q.OwnerKind, q.OwnerID)
 	case cfs.OpRemoveVolume:
 		return "volume remove"

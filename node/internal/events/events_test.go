@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -98,4 +99,13 @@ func FuzzMerge(f *testing.F) {
 			t.Error(err)
 		}
 	})
+}
+
+func TestDescribeOwnerQuota(t *testing.T) {
+	for id, want := range map[uint32]string{1042: "quota set for user 1042", cfs.DefaultOwner: "default user quota set"} {
+		op := ops.SetOwnerQuota{OwnerKind: cfs.OwnerUser, OwnerID: uint64(id)}.Op()
+		if got := describeVolumeOp(&op); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
 }
