@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/testkit/querytest"
@@ -64,6 +65,12 @@ func TestDeletedNamesTheUserAndTheSnapshot(t *testing.T) {
 		}
 	}
 	wantDeletedViews(t, s)
+
+	result, err := s.local.Deleted(ctx, "/del", 0, 0)
+	must(t, err)
+	if len(result.Gaps) != 1 || time.Since(result.Gaps[0].From) > 24*time.Hour {
+		t.Errorf("got the gaps %+v, want one that begins with the cluster", result.Gaps)
+	}
 }
 
 func wantDeletedViews(t *testing.T, s *server) {

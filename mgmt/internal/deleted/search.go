@@ -22,6 +22,8 @@ import (
 const (
 	// lagGap is the lag from which the latest changes count as a gap.
 	lagGap = time.Minute
+	// creationTimeout bounds the wait for the cluster's time of creation.
+	creationTimeout = 2 * time.Second
 	// maxEarlierPaths bounds the renames of directories that a search follows.
 	maxEarlierPaths = 16
 )
@@ -112,7 +114,7 @@ func (l *Log) Search(ctx context.Context, cluster *admin.Client, name string, ag
 	if err != nil {
 		return nil, err
 	}
-	result := &Result{More: len(rows) > limit, Gaps: v.gaps}
+	result := &Result{More: len(rows) > limit, Gaps: gapsSinceCreation(ctx, cluster, v.gaps)}
 	rows = rows[:min(len(rows), limit)]
 	for _, r := range rows {
 		result.Records = append(result.Records, Record{
@@ -120,6 +122,28 @@ func (l *Log) Search(ctx context.Context, cluster *admin.Client, name string, ag
 		})
 	}
 	return result, addSnapshots(ctx, cluster, rows, result.Records)
+}
+
+// gapsSinceCreation leaves out the time before the cluster existed, in which nothing was removed.
+func gapsSinceCreation(ctx context.Context, cluster *admin.Client, gaps []Gap) []Gap {
+	if len(gaps) == 0 {
+		return gaps
+	}
+	// The records are readable during an outage too, so the lookup must not wait for its end.
+	ctx, cancel := context.WithTimeout(ctx, creationTimeout)
+	defer cancel()
+	root, err := cluster.Lookup(ctx, "/")
+	if err != nil {
+		return gaps
+	}
+	created := time.Unix(0, root.BtimeNS).UTC()
+	for i, g := range gaps {
+		// A creation after the gap's end means that a clock was wrong.
+		if g.From.Before(created) && created.Before(g.To) {
+			gaps[i].From = created
+		}
+	}
+	return gaps
 }
 
 // match is a row that a search has selected.
