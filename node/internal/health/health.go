@@ -131,7 +131,7 @@ func (e exporter) health(s *admin.Status) {
 	}
 	e.gauge("degraded_bytes", "File data with unavailable shards, apart from unreadable data.", h.ReducedBytes+h.DoubtfulBytes)
 	e.gauge("unreadable_bytes", "File data with too many unavailable shards to be read.", h.UnreadableBytes)
-	e.gauge("lost_bytes", "The part of that which depends on devices that have failed or are out.", h.LostBytes)
+	e.gauge("lost_bytes", "Unreadable file data that depends on devices that have failed or are out.", h.LostBytes)
 }
 
 func (e exporter) checks(checks []admin.Check) {
@@ -191,7 +191,7 @@ func (e exporter) jobs(jobs []admin.Job) {
 		if j.State != cfs.JobDone.String() && j.State != cfs.JobCancelled.String() {
 			labels := []string{"device", "kind", "state", j.Device, j.Kind, j.State}
 			e.gauge("job_done_bytes", "Progress of an unfinished rebuild, drain or rebalance.", j.Done, labels...)
-			e.gauge("job_total_bytes", "Size of that job.", j.Total, labels...)
+			e.gauge("job_total_bytes", "Size of an unfinished rebuild, drain or rebalance.", j.Total, labels...)
 		}
 	}
 }
