@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/revocation"
+	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -80,7 +81,7 @@ func (o TokenOptions) request(ctx context.Context, c *Client) (*wirepb.Admin, er
 // CreateTokenWith is like CreateToken, with options.
 func (c *Client) CreateTokenWith(ctx context.Context, role cfs.Role, ttl time.Duration, opt TokenOptions) (*Token, error) {
 	if ttl < time.Millisecond {
-		return nil, cfs.Errorf("", cfs.Usage, "invalid token lifetime %v: want at least 1ms", ttl)
+		return nil, cfs.Errorf("", cfs.Usage, "invalid token lifetime %v: want at least 1ms", units.FormatDuration(ttl))
 	}
 	req, err := opt.request(ctx, c)
 	if err != nil {

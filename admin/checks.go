@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/healthcheck"
+	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -73,7 +74,7 @@ func newMutes(r *wirepb.StatusReply) []Mute {
 // with cfs.Invalid if the check cannot be muted.
 func (c *Client) Mute(ctx context.Context, code string, d time.Duration, note string) (string, error) {
 	if d != 0 && d < time.Second {
-		return "", cfs.Errorf("", cfs.Usage, "invalid duration %v: want at least 1s", d)
+		return "", cfs.Errorf("", cfs.Usage, "invalid duration %v: want at least 1s", units.FormatDuration(d))
 	}
 	if !cfs.ValidMuteNote(note) {
 		return "", cfs.Errorf("", cfs.Usage, "invalid note: want at most %d bytes of UTF-8", cfs.MaxMuteNote)

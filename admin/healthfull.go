@@ -5,6 +5,7 @@ import (
 
 	"github.com/claudefs/claudefs/internal/healthcheck"
 	"github.com/claudefs/claudefs/internal/layout"
+	"github.com/claudefs/claudefs/internal/units"
 )
 
 // refusalShownFor is how long the health warns of a refused write.
@@ -35,5 +36,5 @@ func (h *Health) checkRefusal(v *survey) {
 	if r.Metadata {
 		cause = "the metadata disks were full"
 	}
-	h.report(healthcheck.WriteRefused, "a write failed with ENOSPC %v ago, because %s", age.Round(time.Second), cause)
+	h.report(healthcheck.WriteRefused, "a write failed with ENOSPC %v ago, because %s", units.FormatDuration(age.Round(time.Second)), cause)
 }

@@ -84,7 +84,7 @@ func (h *Health) checkClocks(v *survey) {
 		}
 		if skew.Abs()-c.error-median.error > maxClockSkew {
 			h.report(healthcheck.ClockSkew, "the clock of node %d is %v %s that of node %d",
-				c.node, skew.Abs().Round(100*time.Millisecond), direction, median.node)
+				c.node, units.FormatDuration(skew.Abs().Round(100*time.Millisecond)), direction, median.node)
 		}
 	}
 }

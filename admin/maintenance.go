@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -19,7 +20,7 @@ func (c *Client) OKToStop(ctx context.Context, id cfs.NodeID) (*NodeChange, erro
 // Zero ends the maintenance. Unless Force is set, it first makes the check of OKToStop.
 func (c *Client) SetMaintenance(ctx context.Context, id cfs.NodeID, d time.Duration, opt Options) (*NodeChange, error) {
 	if d != 0 && d < time.Second {
-		return nil, cfs.Errorf("", cfs.Usage, "invalid duration %v: want at least 1s, or 0 to end the maintenance", d)
+		return nil, cfs.Errorf("", cfs.Usage, "invalid duration %v: want at least 1s, or 0 to end the maintenance", units.FormatDuration(d))
 	}
 	return c.executeOnNode(ctx, wire.VerbNodeMaintenance, &wirepb.Admin{Node: uint32(id), TtlMs: uint64(d.Milliseconds()), Force: opt.Force})
 }

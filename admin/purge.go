@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/internal/use"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -103,7 +104,7 @@ func (c *Client) Purge(ctx context.Context, dir string, opt PurgeOptions) (*Purg
 		return nil, err
 	}
 	if opt.OlderThan <= 0 || opt.OlderThan > maxPurgeAge {
-		return nil, cfs.Errorf("", cfs.Usage, "invalid age %v: want a positive one of up to 100 years", opt.OlderThan)
+		return nil, cfs.Errorf("", cfs.Usage, "invalid age %v: want a positive one of up to 100 years", units.FormatDuration(opt.OlderThan))
 	}
 	if opt.TreeDepth < 0 {
 		return nil, cfs.Errorf("", cfs.Usage, "invalid tree depth %d: must not be negative", opt.TreeDepth)
@@ -129,7 +130,7 @@ func (c *Client) Purge(ctx context.Context, dir string, opt PurgeOptions) (*Purg
 // begin makes the checks that precede the first removal.
 func (p *purger) begin(ctx context.Context) error {
 	if p.opt.Delete && p.opt.OlderThan < use.MinAge {
-		return cfs.Errorf("", cfs.Usage, "not deleting with an age of %v: access times are exact only to a day, so give at least 1d", p.opt.OlderThan)
+		return cfs.Errorf("", cfs.Usage, "not deleting with an age of %v: access times are exact only to a day, so give at least 1d", units.FormatDuration(p.opt.OlderThan))
 	}
 	if p.opt.Verify != nil {
 		if err := p.opt.Verify(ctx); err != nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -31,7 +32,7 @@ func (v *survey) pendingRebuilds() []PendingRebuild {
 		} else if i := slices.IndexFunc(v.Reply.Outages, func(o *wirepb.Outage) bool { return o.Device == uint32(d.ID) }); i >= 0 {
 			o := v.Reply.Outages[i]
 			r.StartsInSeconds = new(o.OutInSeconds)
-			r.Text = fmt.Sprintf("starts in %v (down for at least %v)", time.Duration(o.OutInSeconds)*time.Second, time.Duration(o.DownSeconds)*time.Second)
+			r.Text = fmt.Sprintf("starts in %v (down for at least %v)", units.FormatDuration(time.Duration(o.OutInSeconds)*time.Second), units.FormatDuration(time.Duration(o.DownSeconds)*time.Second))
 		}
 		if n := len(list); n == 0 || list[n-1].Node != r.Node || list[n-1].Text != r.Text {
 			list = append(list, r)

@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/admin/internal/conn"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/printable"
+	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -80,7 +81,7 @@ func (c *Client) WaitForReplication(ctx context.Context, timeout time.Duration, 
 			}
 			if errors.Is(err, cfs.Timeout) || !time.Now().Before(deadline) {
 				if s, statusErr := c.ReplicationStatus(ctx); statusErr == nil {
-					err = cfs.Errorf("", cfs.Timeout, "the sites have not converged within %v: %s", timeout, s.explain())
+					err = cfs.Errorf("", cfs.Timeout, "the sites have not converged within %v: %s", units.FormatDuration(timeout), s.explain())
 				}
 			}
 			return nil, err

@@ -158,10 +158,10 @@ func (f ReplicationFlow) String() string {
 		parts = append(parts, fmt.Sprintf("%d of %s (%s)", f.Sync.Done, units.Count(f.Sync.Total, "inode"), units.Percent(f.Sync.Done, f.Sync.Total)))
 	}
 	if f.LagNS > 0 || f.LagBytes > 0 {
-		parts = append(parts, fmt.Sprintf("lag %v and %s", roundLag(f.LagNS), units.Format(f.LagBytes)))
+		parts = append(parts, fmt.Sprintf("lag %v and %s", units.FormatDuration(roundLag(f.LagNS)), units.Format(f.LagBytes)))
 	}
 	if f.ETANS > 0 {
-		parts = append(parts, fmt.Sprintf("%s/s, %v left", units.Format(f.BytesPerSecond), roundLag(f.ETANS)))
+		parts = append(parts, fmt.Sprintf("%s/s, %v left", units.Format(f.BytesPerSecond), units.FormatDuration(roundLag(f.ETANS))))
 	}
 	if f.SetAside > 0 {
 		parts = append(parts, units.Count(f.SetAside, "inode")+" set aside")

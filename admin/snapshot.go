@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/internal/healthcheck"
 	"github.com/claudefs/claudefs/internal/ops"
 	"github.com/claudefs/claudefs/internal/printable"
+	"github.com/claudefs/claudefs/internal/units"
 )
 
 // Snapshot describes a read-only copy of a directory's tree, which appears at Path/.snapshots/Name.
@@ -165,9 +166,9 @@ func (c *Client) readSnapshots(ctx context.Context, dir cfs.Ino) ([]Snapshot, er
 func (c *Client) SetSchedule(ctx context.Context, s Schedule) error {
 	switch {
 	case s.Every < cfs.MinSnapshotInterval || s.Every > cfs.MaxSnapshotInterval:
-		return cfs.Errorf("", cfs.Usage, "invalid interval %v: want from %v to 100 years", s.Every, cfs.MinSnapshotInterval)
+		return cfs.Errorf("", cfs.Usage, "invalid interval %v: want from %v to 100 years", units.FormatDuration(s.Every), units.FormatDuration(cfs.MinSnapshotInterval))
 	case s.MountedLimit < 0 || s.MountedLimit > cfs.MaxSnapshotInterval:
-		return cfs.Errorf("", cfs.Usage, "invalid limit %v for mounted snapshots: want up to 100 years", s.MountedLimit)
+		return cfs.Errorf("", cfs.Usage, "invalid limit %v for mounted snapshots: want up to 100 years", units.FormatDuration(s.MountedLimit))
 	case s.Keep < 1 || s.Keep >= cfs.MaxSnapshots:
 		return cfs.Errorf("", cfs.Usage, "cannot keep %d snapshots: want 1 to %d", s.Keep, cfs.MaxSnapshots-1)
 	}

@@ -52,7 +52,7 @@ func (h *Health) checkVanished(parts []VanishedPart) {
 			continue
 		}
 		step := fmt.Sprintf(`Check its log and start it. If it is gone for good, run "cfs admin forget %s".`, name)
-		h.report(healthcheck.ServiceVanished, "the %s at %s vanished %v ago", printable.Escape(p.Kind), name, max(time.Since(p.Since), 0).Round(time.Second)).NextStep = step
+		h.report(healthcheck.ServiceVanished, "the %s at %s vanished %v ago", printable.Escape(p.Kind), name, units.FormatDuration(max(time.Since(p.Since), 0).Round(time.Second))).NextStep = step
 	}
 	if n := len(clients); n > 0 {
 		if n > maxNamedClients {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/units"
 )
 
 // The defaults of Timeouts. The first two are also the least safe values.
@@ -33,11 +34,11 @@ func (t Timeouts) check() error {
 	case session < DefaultSessionTimeout:
 		return cfs.Errorf("--session-timeout", cfs.Usage, "%s could end a session whose leases are still in use: want at least %s", session, DefaultSessionTimeout)
 	case limit < session:
-		return cfs.Errorf("--session-limit", cfs.Usage, "%s is below --session-timeout, which is %s", limit, session)
+		return cfs.Errorf("--session-limit", cfs.Usage, "%s is below --session-timeout, which is %s", units.FormatDuration(limit), units.FormatDuration(session))
 	case election < DefaultElectionTimeout:
 		return cfs.Errorf("--election-timeout", cfs.Usage, "%s could elect a leader while the last one's lease holds: want at least %s", election, DefaultElectionTimeout)
 	case election > maxElectionTimeout:
-		return cfs.Errorf("--election-timeout", cfs.Usage, "%s exceeds the maximum of %s", election, maxElectionTimeout)
+		return cfs.Errorf("--election-timeout", cfs.Usage, "%s exceeds the maximum of %s", units.FormatDuration(election), units.FormatDuration(maxElectionTimeout))
 	}
 	return nil
 }

@@ -245,7 +245,7 @@ func (c *command) resume(_ context.Context, next *settings) error {
 		now := c.cfg.Now()
 		wall, refused := c.observed.peerTimes(now)
 		if lead := time.Unix(0, int64(wall)).Sub(now); lead > stream.MaxClockLead {
-			return cfs.Errorf("", cfs.Invalid, "the clock of %s is still %v ahead: correct the clocks first", next.trust.Peer(), lead.Round(time.Second))
+			return cfs.Errorf("", cfs.Invalid, "the clock of %s is still %v ahead: correct the clocks first", next.trust.Peer(), units.FormatDuration(lead.Round(time.Second)))
 		}
 		next.Clock = refused
 		if peer := c.observed.peerReport(); peer != nil { // Later changes may be further ahead.

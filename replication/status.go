@@ -164,7 +164,7 @@ func (x situation) describeInterruption(s *wirepb.ReplicationStatus) bool {
 		s.State = stateDisconnected
 		s.NextStep = "check the conduit and " + s.Peer + `; if that site is lost, rebuild it and run "cfs admin replication pair --replace"`
 		if down := time.Since(x.link.Since); !x.link.Since.IsZero() && down >= alarmAfter {
-			s.Alarm = fmt.Sprintf("not connected to %s for %v", s.Peer, down.Round(time.Second))
+			s.Alarm = fmt.Sprintf("not connected to %s for %v", s.Peer, units.FormatDuration(down.Round(time.Second)))
 		}
 	case x.own.clockLead != 0:
 		s.State, s.Alarm, s.NextStep = stateClockAlarm, clockAlarm(s.Peer, x.own.clockLead), fixClock(s.Site)
@@ -181,7 +181,7 @@ func (x situation) describeInterruption(s *wirepb.ReplicationStatus) bool {
 }
 
 func clockAlarm(site string, leadNS int64) string {
-	return fmt.Sprintf("the clock of %s is %v ahead, so its changes are not applied", site, time.Duration(leadNS).Round(time.Second))
+	return fmt.Sprintf("the clock of %s is %v ahead, so its changes are not applied", site, units.FormatDuration(time.Duration(leadNS).Round(time.Second)))
 }
 
 func fixClock(refusing string) string {

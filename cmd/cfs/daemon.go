@@ -14,6 +14,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/internal/units"
 )
 
 const (
@@ -100,7 +101,7 @@ func (d daemonSpec) start(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return cfs.Errorf(op, cfs.Canceled, "interrupted")
 		}
-		return cfs.Errorf(op, cfs.Timeout, "no response within %s", d.limit+daemonGrace)
+		return cfs.Errorf(op, cfs.Timeout, "no response within %s", units.FormatDuration(d.limit+daemonGrace))
 	}
 	text := strings.TrimSpace(string(line))
 	if text == reportOK {

@@ -159,7 +159,7 @@ func warnIfStale(ctx context.Context, client *mgmt.Client, stderr io.Writer) {
 		LagSeconds float64 `json:"lag_seconds"`
 	}
 	if client.Get(ctx, "index", nil, &status) == nil && status.LagSeconds >= staleIndexLag.Seconds() {
-		fmt.Fprintf(stderr, "warning: the index is %v behind the file system: see the log of \"cfs mgmt\"\n", time.Duration(status.LagSeconds)*time.Second)
+		fmt.Fprintf(stderr, "warning: the index is %v behind the file system: see the log of \"cfs mgmt\"\n", units.FormatDuration(time.Duration(status.LagSeconds)*time.Second))
 	}
 }
 

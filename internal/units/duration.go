@@ -50,3 +50,27 @@ func ParseDuration(text string) (time.Duration, error) {
 	}
 	return time.Duration(sum.Int64()), nil
 }
+
+// FormatDuration writes d exactly, with days and without the units that are zero: "7d", "1h30m",
+// "2m1.5s". ParseDuration reads the result, but time.ParseDuration does not know days.
+func FormatDuration(d time.Duration) string {
+	if d.Abs() < time.Minute {
+		return d.String()
+	}
+	var text strings.Builder
+	sign := time.Duration(1)
+	if d < 0 {
+		sign = -1
+		text.WriteByte('-')
+	}
+	for _, unit := range []string{"d", "h", "m"} {
+		if count := d / durationUnits[unit]; count != 0 {
+			fmt.Fprintf(&text, "%d%s", sign*count, unit)
+		}
+		d %= durationUnits[unit]
+	}
+	if d != 0 {
+		text.WriteString(d.Abs().String())
+	}
+	return text.String()
+}

@@ -72,6 +72,7 @@ func Run(ctx context.Context, root *cobra.Command, stderr io.Writer) int {
 // run calls beforeAction when the command line has been parsed and validated.
 func run(ctx context.Context, root *cobra.Command, stderr io.Writer, beforeAction func()) int {
 	root.SilenceErrors, root.SilenceUsage, root.DisableSuggestions = true, true, true
+	showDefaultsInDays(root)
 	if root.HasSubCommands() || strings.HasPrefix(root.Name(), "cfs-") { // not a mount helper
 		useSettings(root)
 		addManual(root)

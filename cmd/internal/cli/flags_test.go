@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/spf13/cobra"
 )
@@ -49,5 +50,24 @@ func TestFlagsAcceptTypedInput(t *testing.T) {
 		if got := strings.TrimSpace(out.String()); got != c.want {
 			t.Errorf("--%s %q: got %q, want %q", c.flag, c.text, got, c.want)
 		}
+	}
+}
+
+func TestHelpShowsDefaultsInDays(t *testing.T) {
+	var out bytes.Buffer
+	root, run := &cobra.Command{Use: "tool"}, &cobra.Command{Use: "run"}
+	root.PersistentFlags().Duration("timeout", time.Minute, "")
+	run.Flags().Duration("ttl", 7*24*time.Hour, "")
+	root.AddCommand(run)
+	root.SetOut(&out)
+	root.SetArgs([]string{"run", "--help"})
+	Run(t.Context(), root, &out)
+	for _, want := range []string{"(default 7d)", "(default 1m)"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("the help lacks %q:\n%s", want, &out)
+		}
+	}
+	if f := run.Flag("ttl"); f.DefValue != f.Value.String() {
+		t.Errorf("after the help, the default is %q and the value %q", f.DefValue, f.Value)
 	}
 }

@@ -2,10 +2,13 @@ package cli
 
 import (
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
+	"github.com/spf13/pflag"
 
+	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/internal/version"
 )
 
@@ -15,6 +18,7 @@ func addManual(root *cobra.Command) {
 		Use: "man-pages DIR", Short: "write a man page for each command into DIR", Hidden: true, Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			escapeMarkdown(root)
+			defer formatDefaults(root)()
 			header := &doc.GenManHeader{Section: "8", Source: "ClaudeFS " + version.String(), Manual: "ClaudeFS"}
 			return doc.GenManTree(root, header, args[0])
 		},
@@ -28,5 +32,41 @@ func escapeMarkdown(cmd *cobra.Command) {
 	cmd.Long, cmd.DisableAutoGenTag = escape.Replace(cmd.Long), true
 	for _, child := range cmd.Commands() {
 		escapeMarkdown(child)
+	}
+}
+
+// showDefaultsInDays makes the help of every command print a default as 7d, not as 168h0m0s.
+func showDefaultsInDays(root *cobra.Command) {
+	help := root.HelpFunc()
+	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		defer formatDefaults(root)()
+		help(cmd, args)
+	})
+}
+
+// formatDefaults rewrites the defaults of the duration flags in a command tree, and returns a
+// function that restores them. Outside the help, a default must stay as its flag prints it.
+func formatDefaults(root *cobra.Command) (restore func()) {
+	original := map[*pflag.Flag]string{}
+	format := func(f *pflag.Flag) {
+		d, err := time.ParseDuration(f.DefValue)
+		if _, done := original[f]; !done && err == nil && f.Value.Type() == "duration" {
+			original[f] = f.DefValue
+			f.DefValue = units.FormatDuration(d)
+		}
+	}
+	var visit func(*cobra.Command)
+	visit = func(cmd *cobra.Command) {
+		cmd.Flags().VisitAll(format)
+		cmd.PersistentFlags().VisitAll(format)
+		for _, child := range cmd.Commands() {
+			visit(child)
+		}
+	}
+	visit(root)
+	return func() {
+		for f, text := range original {
+			f.DefValue = text
+		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/node"
 )
 
@@ -18,7 +19,7 @@ import (
 func (f *flags) addBackupSchedule(fl *pflag.FlagSet) {
 	b := &f.cfg.Backups
 	fl.StringVar(&b.Dir, "backup-dir", "", "write scheduled metadata backups to this existing `DIR`, which must outlive the data directories")
-	fl.DurationVar(&b.Every, "backup-every", 0, fmt.Sprintf("interval between scheduled backups (default %v)", node.DefaultBackupEvery))
+	fl.DurationVar(&b.Every, "backup-every", 0, fmt.Sprintf("interval between scheduled backups (default %v)", units.FormatDuration(node.DefaultBackupEvery)))
 	fl.IntVar(&b.Keep, "backup-keep", 0, fmt.Sprintf("scheduled backups that the cluster keeps (default %d)", node.DefaultBackupKeep))
 	fl.BoolVar(&b.GiveWay, "backup-give-way", false, "if less than an eighth of the space is free, take a new backup and remove the older scheduled ones")
 	fl.StringVar(&b.KeyFile, "backup-key-file", "", "`FILE` with 32 random bytes that encrypt scheduled backups, if there is no master key")

@@ -19,6 +19,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
 	"github.com/claudefs/claudefs/internal/printable"
+	"github.com/claudefs/claudefs/internal/units"
 )
 
 // The roles of callers.
@@ -126,7 +127,7 @@ func (s *Store) Create(t Token, ttl time.Duration) (Token, string, error) {
 		return Token{}, "", err
 	}
 	if ttl <= 0 || ttl > maxTTL {
-		return Token{}, "", cfs.Errorf("", cfs.Usage, "invalid lifetime %v: want a positive duration of at most 10 years", ttl)
+		return Token{}, "", cfs.Errorf("", cfs.Usage, "invalid lifetime %v: want a positive duration of at most 10 years", units.FormatDuration(ttl))
 	}
 	now := time.Now().UTC()
 	t.ID, t.Created, t.Expires = strings.ToLower(rand.Text()[:idChars]), now, now.Add(ttl)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/queryproto"
+	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/mgmt/internal/deleted"
 	"github.com/claudefs/claudefs/mgmt/internal/index"
 )
@@ -145,7 +146,7 @@ func (e *Engine) Report(ctx context.Context, snap *index.Snapshot, caller cfs.Cr
 	case r.Depth < 0:
 		return nil, invalid("invalid depth %d: must not be negative", r.Depth)
 	case r.Age < 0:
-		return nil, invalid("invalid age %v: must not be negative", r.Age)
+		return nil, invalid("invalid age %v: must not be negative", units.FormatDuration(r.Age))
 	}
 	r.Path = index.Text(path.Clean(r.Path))
 	req := queryproto.Request{Setup: queryproto.Setup{Op: queryproto.OpReport}, Caller: caller, Volumes: snap.Volumes, Report: r, MaxRows: MaxRows}
@@ -174,7 +175,7 @@ func addUserNames(r *Result) {
 // admit waits for a slot, and calls work with the index's files, within the time limit.
 func (e *Engine) admit(ctx context.Context, snap *index.Snapshot, caller cfs.Cred, work func(context.Context, []*os.File) (*Result, error)) (*Result, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, e.cfg.Timeout,
-		cfs.Errorf("", cfs.Timeout, "the query exceeded the time limit of %v (cfs mgmt --query-timeout)", e.cfg.Timeout))
+		cfs.Errorf("", cfs.Timeout, "the query exceeded the time limit of %v (cfs mgmt --query-timeout)", units.FormatDuration(e.cfg.Timeout)))
 	defer cancel()
 	release, err := e.slots.acquire(ctx, caller.UID)
 	if err != nil {

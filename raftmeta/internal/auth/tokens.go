@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
@@ -56,7 +57,7 @@ func (s *Service) CreateToken(ctx context.Context, m *wirepb.Admin) (*wirepb.Adm
 	now := s.cfg.Time()
 	if now.StateIsAhead() && ttl <= now.StateLead {
 		return nil, cfs.Errorf("", cfs.Busy, `the token would be expired at once, because the cluster's state is %v ahead of its clocks: see "cfs admin status"`,
-			now.StateLead.Round(time.Second))
+			units.FormatDuration(now.StateLead.Round(time.Second)))
 	}
 	expires := now.Time.Add(ttl)
 	t, stored, err := pki.NewTokenFor(ca, role, cfs.GrantID(m.Grant.GetId()), expires)

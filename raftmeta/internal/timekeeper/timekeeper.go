@@ -11,6 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/clustertime"
+	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/internal/use"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
@@ -65,5 +66,5 @@ func Reset(ctx context.Context, log control.Log, clock *clustertime.Clock) (stri
 	if err := control.CheckLevel(&cfs.Command{Ops: []cfs.Op{reset}}, log.Map().Level); err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("set the state's time back by %v, to %s", r.StateLead.Round(time.Second), now), control.CommitAs(ctx, log, op, reset)
+	return fmt.Sprintf("set the state's time back by %v, to %s", units.FormatDuration(r.StateLead.Round(time.Second)), now), control.CommitAs(ctx, log, op, reset)
 }

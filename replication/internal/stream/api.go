@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/replication/internal/localsite"
 )
 
@@ -69,5 +70,5 @@ type ClockError struct {
 
 // Error implements error.
 func (e *ClockError) Error() string {
-	return fmt.Sprintf("the other site's clock is %v ahead", e.Lead.Round(time.Second))
+	return fmt.Sprintf("the other site's clock is %v ahead", units.FormatDuration(e.Lead.Round(time.Second)))
 }

@@ -26,7 +26,7 @@ func (f *adminFlags) benchCommand() *cobra.Command {
 	var step time.Duration
 	cmd := f.command("bench", "measure the drives and the network, and name slow parts", 0, func(r *adminRun) error {
 		if step < bench.MinStep || step > bench.MaxStep {
-			return cli.Usage("--step", "%v is out of range: want %v to %v", step, bench.MinStep, bench.MaxStep)
+			return cli.Usage("--step", "%v is out of range: want %v to %v", units.FormatDuration(step), units.FormatDuration(bench.MinStep), units.FormatDuration(bench.MaxStep))
 		}
 		return r.bench(step)
 	})

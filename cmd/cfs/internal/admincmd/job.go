@@ -83,5 +83,5 @@ func etaCell(j *admin.Job) string {
 	if j.ETASeconds == nil {
 		return "-"
 	}
-	return (time.Duration(*j.ETASeconds) * time.Second).String()
+	return units.FormatDuration(time.Duration(*j.ETASeconds) * time.Second)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/internal/units"
 )
 
 // sessionsCommand returns "cfs admin sessions" or "cfs admin session list".
@@ -21,7 +22,7 @@ func (f *adminFlags) sessionsCommand(name string) *cobra.Command {
 		}
 		titles := []string{"SESSION", "NAME", "OPENED", "LAST SEEN", "LEASES", "OPEN", "LOCKS", "UNLINKED", "REPLIES", "FLOOR", "KEY"}
 		return cli.PrintTable(r.Output, "sessions", sessions, titles, func(s admin.Session) []any {
-			seen := (time.Duration(s.SilentMS) * time.Millisecond).Round(100*time.Millisecond).String() + " ago"
+			seen := units.FormatDuration((time.Duration(s.SilentMS) * time.Millisecond).Round(100*time.Millisecond)) + " ago"
 			return []any{uint64(s.ID), s.Name, age(s.OpenedNS), seen, s.Leases, s.Opens, s.Locks, s.Holds, s.Replies, s.Floor, cmp.Or(s.Key, "-")}
 		})
 	})

@@ -127,7 +127,7 @@ func (f *adminFlags) scheduleCommand() *cobra.Command {
 		if err := r.SetSchedule(r.ctx, s); err != nil {
 			return err
 		}
-		return r.PrintLine(s, fmt.Sprintf("Schedule %q takes a snapshot of %q every %v, and keeps the newest %d.", s.Name, dir, every, keep))
+		return r.PrintLine(s, fmt.Sprintf("Schedule %q takes a snapshot of %q every %v, and keeps the newest %d.", s.Name, dir, units.FormatDuration(every), keep))
 	})
 	set.Flags().DurationVar(&every, "every", 0, "interval between snapshots, such as 15m, 1h or 1d")
 	set.Flags().IntVar(&keep, "keep", 0, "number of snapshots to keep; the schedule deletes its older ones")
@@ -150,6 +150,6 @@ func listSchedules(r *adminRun, dir string) error {
 		return err
 	}
 	return cli.PrintTable(r.Output, "schedules", schedules, []string{"PATH", "NAME", "EVERY", "KEEP", "MOUNTED LIMIT"}, func(s admin.Schedule) []any {
-		return []any{s.Path, s.Name, s.Every, s.Keep, cmp.Or(s.MountedLimit, cfs.DefaultMountedLimit)}
+		return []any{s.Path, s.Name, units.FormatDuration(s.Every), s.Keep, units.FormatDuration(cmp.Or(s.MountedLimit, cfs.DefaultMountedLimit))}
 	})
 }

@@ -74,7 +74,7 @@ func testVolumeAndSnapshotCommands(t *testing.T) {
 		{"volume remove /a", 0, "no longer a volume"},
 		{"volume list /a --json", 0, `"path": "/"`},
 
-		{"snapshot schedule set /a daily --every 1d --keep 7", 0, "every 24h"},
+		{"snapshot schedule set /a daily --every 1d --keep 7", 0, "every 1d"},
 		{"snapshot schedule set /a fast --every 1ms --keep 7", 2, "invalid interval"},
 		{"snapshot schedule set /a none --every 1h --keep 0", 2, "cannot keep 0"},
 		{"snapshot schedule set /a hourly --every 1h", 2, "keep"},

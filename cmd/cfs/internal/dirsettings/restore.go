@@ -201,7 +201,7 @@ func (r *restorer) owners(ctx context.Context, owners []ownerQuota) {
 
 func (r *restorer) schedule(ctx context.Context, c schedule) {
 	want := admin.Schedule{Path: Resolve(r.Dir, c.Path), Name: string(c.Name), Every: c.Every, Keep: c.Keep, MountedLimit: c.MountedLimit}
-	what := fmt.Sprintf("schedule %q of %q (every %v, keep %d)", want.Name, want.Path, c.Every, c.Keep)
+	what := fmt.Sprintf("schedule %q of %q (every %v, keep %d)", want.Name, want.Path, units.FormatDuration(c.Every), c.Keep)
 	i := slices.IndexFunc(r.have.Schedules, func(have schedule) bool { return have.Path == c.Path && have.Name == c.Name })
 	switch {
 	case r.Dirs[c.Path] == Absent:
