@@ -15,7 +15,7 @@ import (
 
 const (
 	treeOpen = 10_000
-	// mountCapBytes is what docs/use/mount.md promises of a mount that keeps no data.
+	// mountCapBytes is what docs/reference/mount.md promises of a mount that keeps no data.
 	mountCapBytes = 1 << 30
 )
 

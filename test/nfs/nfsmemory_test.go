@@ -23,7 +23,7 @@ import (
 const (
 	// nfsWalkFiles is the default of -tree.files. It exceeds the files that a gateway keeps open.
 	nfsWalkFiles = 2 * vfs.DefaultMaxOpenFiles
-	// nfsWalkCapBytes is the limit that docs/use/nfs.md states for a walk of any size. A short walk
+	// nfsWalkCapBytes is the limit that docs/reference/nfs.md states for any walk. A short walk
 	// must also stay within nfsBaseBytes and nfsFileBytes for each file.
 	nfsWalkCapBytes            = 512 << 20
 	nfsBaseBytes, nfsFileBytes = 96 << 20, 4 << 10
