@@ -22,7 +22,7 @@ func TestBatchScanModel(t *testing.T) {
 	model := map[string]string{}
 	for round := range 12 {
 		b := s.NewBatch()
-		for range rng.IntN(5 * maxUnsorted) {
+		for range rng.IntN(5 * maxShortRun) {
 			if k := key(); rng.IntN(3) == 0 {
 				delete(model, k)
 				must(t, b.Delete([]byte(k)))
@@ -63,7 +63,7 @@ func TestBatchScanLeavesCellsPending(t *testing.T) {
 }
 
 func TestBatchScanKeepsOverwrittenValues(t *testing.T) {
-	for _, padding := range []int{0, maxUnsorted} { // The padding makes the scan sort the cells.
+	for _, padding := range []int{0, maxShortRun} { // The padding moves the cells to the long run.
 		s := openPebble(t, t.TempDir())
 		b := s.NewBatch()
 		for i := range padding {

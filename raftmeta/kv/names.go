@@ -112,7 +112,7 @@ func (b *pebbleBatch) read(folder []byte, rows int) error {
 		return nil
 	}
 	n.folders[string(folder)] = folderKnown
-	for _, c := range b.own {
+	for _, c := range b.own.cells {
 		n.wrote([]byte(c.key))
 	}
 	return nil

@@ -2,7 +2,6 @@ package kv
 
 import (
 	"errors"
-	"slices"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -29,7 +28,8 @@ type recent struct {
 	cells []cell
 	keys  strings.Builder
 
-	pending      []*cell // what Pebble has not got, in the order of their first write
+	pending      []*cell // what Pebble has not got
+	sorted       int     // pending[:sorted] is in key order
 	pendingBytes int
 	settles      uint64 // how often Pebble has got them
 
@@ -166,6 +166,14 @@ func (r *recent) commit(c *cell) {
 	r.pendingBytes += c.bytes()
 }
 
+// sortPending returns the pending cells in key order. Each is sorted in only once, and the result
+// does not change before the next commit. The caller holds the store's mu.
+func (r *recent) sortPending() []*cell {
+	mergeTail(r.pending, r.sorted)
+	r.sorted = len(r.pending)
+	return r.pending
+}
+
 // current gives Pebble all that batches have committed.
 func (s *pebbleStore) current() error {
 	s.mu.Lock()
@@ -180,7 +188,7 @@ func (s *pebbleStore) settle() error {
 	if len(r.pending) == 0 {
 		return nil
 	}
-	slices.SortFunc(r.pending, byKey)
+	r.sortPending()
 	s.dropLatest()
 	s.gaps = s.gaps.after(r.pending)
 	if err := s.write(r.pending); err != nil {
@@ -190,8 +198,9 @@ func (s *pebbleStore) settle() error {
 		c.pending, c.absent = false, c.val == nil
 	}
 	r.settles++
-	clear(r.pending)
-	r.pending, r.pendingBytes = r.pending[:0], 0
+	// A view may settle while the open batch scans the list, so its memory is not reused.
+	r.pending = make([]*cell, 0, min(len(r.pending), pendingBytes/recentOverhead))
+	r.sorted, r.pendingBytes = 0, 0
 	return nil
 }
 
