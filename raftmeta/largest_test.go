@@ -59,7 +59,10 @@ var largestCommands = map[string]func(w *workbench) []cfs.Op{
 	"write": func(w *workbench) []cfs.Op {
 		return []cfs.Op{w.writeOp(w.files(1, 0)[0], 0, cfs.MaxCommandExtents, benchStripe)}
 	},
-	"write/punch": onFiles(1, 256, cfs.Op{Kind: cfs.OpWrite, Flags: cfs.WriteDivisible, Extents: []cfs.Extent{{Len: 1 << 40, Kind: cfs.ExtentHole}}}),
+	"write/random":            randomWrites(0, 0),
+	"write/random overwrites": randomWrites(2*cfs.MaxCommandExtents, benchStripe),
+	"write/random splits":     randomWrites(cfs.MaxCommandExtents, 4*benchStripe),
+	"write/punch":             onFiles(1, 256, cfs.Op{Kind: cfs.OpWrite, Flags: cfs.WriteDivisible, Extents: []cfs.Extent{{Len: 1 << 40, Kind: cfs.ExtentHole}}}),
 	"write/over fragments": func(w *workbench) []cfs.Op {
 		return []cfs.Op{w.writeOp(w.files(1, fsm.MaxReplaced)[0], 0, cfs.MaxCommandExtents, 4*benchStripe)}
 	},
@@ -238,6 +241,29 @@ func onFiles(n, stripes int, op cfs.Op) func(*workbench) []cfs.Op {
 	return func(w *workbench) []cfs.Op { return onEach(w.files(n, stripes), op) }
 }
 
+// randomWrites returns a commit of scattered small writes, which a client packs into a few stripes.
+// The file has the given number of extents, each a stripe of its own. Each write hits another one.
+func randomWrites(extents int, extentBytes uint64) func(*workbench) []cfs.Op {
+	const perStripe = 256
+	return func(w *workbench) []cfs.Op {
+		ino := w.files(1, 0)[0]
+		for first := 0; first < extents; first += cfs.MaxCommandExtents {
+			w.do(w.writeOp(ino, first, cfs.MaxCommandExtents, extentBytes))
+		}
+		op := w.writeOp(ino, 0, cfs.MaxCommandExtents/perStripe, perStripe*benchStripe)
+		packs, stride := op.Extents, max(extentBytes, 2*benchStripe)
+		op.Extents = nil
+		for i := range uint64(cfs.MaxCommandExtents) {
+			pack := &packs[i%uint64(len(packs))]
+			at := pack.Off + i/uint64(len(packs))*benchStripe
+			x := pack.Slice(at, at+benchStripe)
+			x.Off = i*stride + benchStripe
+			op.Extents = append(op.Extents, x)
+		}
+		return []cfs.Op{op}
+	}
+}
+
 // onTree applies operations to a directory that exceeds every batch. The last one is measured.
 func onTree(ops ...cfs.Op) func(*workbench) []cfs.Op {
 	return func(w *workbench) []cfs.Op {
@@ -324,7 +350,9 @@ const (
 // longerSteps are the commands that exceed those bounds, because they must be atomic. Raft's
 // heartbeats go on during them.
 var longerSteps = map[string]int{
-	"write/over fragments": 112 << 10, // A crash must not leave half of a commit.
+	"write/over fragments":    112 << 10, // A crash must not leave half of a commit.
+	"write/random overwrites": 30 << 10,
+	"write/random splits":     64 << 10, // With a snapshot, which keeps each extent that is split.
 }
 
 func TestLargestCommandsAreBounded(t *testing.T) {
