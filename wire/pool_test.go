@@ -39,7 +39,7 @@ func (l *countConns) Accept() (net.Conn, error) {
 	return c, err
 }
 
-// Small calls share a connection; large ones use all that the pool may have, and no more are made.
+// Small calls share a connection; many large ones use all that the pool may have, and no more are made.
 func TestPoolKeepsItsConnections(t *testing.T) {
 	for _, network := range networks {
 		for _, c := range []struct {

@@ -25,6 +25,7 @@ func (p *Pool) sweepIdle() {
 			if s.alive() && !s.pinned && !s.used && !busy {
 				s.conn.Close()
 				s.conn = nil
+				a.ramp.restart()
 				p.cfg.Metrics.idleClosed(sideClient)
 			}
 			s.used = busy

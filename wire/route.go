@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -92,6 +93,8 @@ type Directory struct {
 	Own func() *Route
 	// locate is the main address whose route the hellos ask for. It is set only for one dial.
 	locate string
+	// roundTrip is that of the latest connection of any pool, in nanoseconds; 0 if unknown.
+	roundTrip atomic.Int64
 
 	mu      sync.Mutex
 	routes  map[string]*Route // by main address; at most maxPoolAddrs

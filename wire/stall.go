@@ -7,8 +7,6 @@ import (
 	"os"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/claudefs/claudefs/cfs"
 )
 
@@ -133,14 +131,10 @@ func trafficOf(nc net.Conn) traffic {
 		t.received, t.acked, t.backlog = s.Traffic()
 		t.awaitsAck = t.backlog
 	case *net.TCPConn:
-		if raw, err := s.SyscallConn(); err == nil {
-			_ = raw.Control(func(fd uintptr) { // It fails only for a closed socket, whose calls fail too.
-				if i, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
-					t.received, t.acked, t.backlog = i.Bytes_received, i.Bytes_acked, i.Unacked+i.Notsent_bytes > 0
-					// Nothing is sent while an interface is down.
-					t.awaitsAck = i.Unacked > 0 || i.Notsent_bytes > 0 && i.Snd_wnd >= i.Snd_mss
-				}
-			})
+		if i := tcpInfo(s); i != nil {
+			t.received, t.acked, t.backlog = i.Bytes_received, i.Bytes_acked, i.Unacked+i.Notsent_bytes > 0
+			// Nothing is sent while an interface is down.
+			t.awaitsAck = i.Unacked > 0 || i.Notsent_bytes > 0 && i.Snd_wnd >= i.Snd_mss
 		}
 	}
 	return t

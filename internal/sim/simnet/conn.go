@@ -160,6 +160,14 @@ func (c *conn) Traffic() (received, acked uint64, backlog bool) {
 	return c.peer.sent, c.sent, len(c.unsent) > 0
 }
 
+// RoundTrip replaces the shortest round trip of TCP_INFO.
+func (c *conn) RoundTrip() time.Duration {
+	c.wake.L.Lock()
+	defer c.wake.L.Unlock()
+	least, _ := c.host.net.delayRange(c.route())
+	return 2 * least
+}
+
 // Principal replaces SO_PEERCRED: every process on a unix socket runs as root.
 func (c *conn) Principal() cfs.Principal { return cfs.Principal{Role: cfs.RoleAdmin} }
 

@@ -141,12 +141,18 @@ func (n *Network) delay(r route) time.Duration {
 	if n.instant[r.from] || n.instant[r.to] {
 		return 0
 	}
+	least, jitter := n.delayRange(r)
+	return least + time.Duration(n.rng.ExpFloat64()*float64(jitter))
+}
+
+// delayRange returns the least one-way delay, and the mean of the random delay on top of it.
+func (n *Network) delayRange(r route) (least, jitter time.Duration) {
 	half, fixed := latency/2, time.Duration(0)
 	if r.from != r.to {
 		half += (n.delays[r.from] + n.delays[r.to]) / 2
 		fixed = n.fixed[r.from] + n.fixed[r.to]
 	}
-	return fixed + half + time.Duration(n.rng.ExpFloat64()*float64(half))
+	return fixed + half, half
 }
 
 // Narrow limits the rate of an IP address in each direction, in place of any earlier limit. Its
