@@ -33,5 +33,6 @@
 //
 // INIT, FORGET and INTERRUPT always come through /dev/fuse. An INTERRUPT that overtakes its request
 // is retried. The kernel sends none for a signal that came before the request was queued, so a
-// FileSystem must check for pending signals itself if Conn.URing is set.
+// FileSystem must check for pending signals itself if Conn.URing is set. In a burst of FORGETs, the
+// reader pauses so that the kernel joins them (see forgetPacer).
 package kernel
