@@ -73,6 +73,7 @@ func checkCrashIsReported(t *testing.T, d *driver, id string) {
 	must(t, d.publish(id, "before"))
 	other := d.create("unaffected", 1<<30, "")
 	must(t, d.publish(other, "unaffected"))
+	harness.ClearLosses(t, d.path("mounts", class)) // The earlier loss has stopped the test's job.
 	writer := holdDirty(t, d.path("before", "f"))
 	must(t, unix.Kill(d.daemon(), unix.SIGKILL))
 	d.awaitLog("ERROR.*recovered the mount")
@@ -89,6 +90,7 @@ func checkCrashIsReported(t *testing.T, d *driver, id string) {
 
 func checkStopDuringOutage(t *testing.T, d *driver, id string) {
 	must(t, d.publish(id, "outage"))
+	harness.ClearLosses(t, d.path("mounts", class)) // The crash has stopped the test's job.
 	f := posixcheck.Open(t, d.path("outage", "dirty"), os.O_WRONLY|os.O_CREATE, 0o644)
 	// Closing f would wait for a daemon.
 	defer unix.Unmount(d.path("mounts", class), unix.MNT_FORCE|unix.MNT_DETACH)
