@@ -239,6 +239,23 @@ func TestSharedDirectoryCost(t *testing.T) {
 	}
 }
 
+// Direct removals would cost one log entry each while the baseline is measured.
+func TestSharedRemovalStartsInSlices(t *testing.T) {
+	const mounts, files = 5, 500
+	simulate(t, sharedDirPlan(mounts), func(r *run) {
+		s := r.sites[0]
+		dir := s.mounts[0].mkdir(cfs.RootIno, "shared")
+		var cost dirCost
+		for _, phase := range dirPhases {
+			cost = s.measurePhase(s.mounts[:mounts], dir, files, phase)
+			r.t.Logf("%s: %+v", phase.name, cost)
+		}
+		if cost.entries > 0.1 {
+			r.violated("a removal costs %.2f log entries, want at most 0.1", cost.entries)
+		}
+	})
+}
+
 func sharedDirPlan(mounts int) plan {
 	p := threeServers()
 	p.Mounts, p.RequestTime, p.DiskLatency = mounts, 20*time.Microsecond, time.Millisecond
