@@ -213,8 +213,15 @@ func holds(m *cfs.Map, free map[cfs.DeviceID]uint64) (data uint64) {
 	return data
 }
 
-// Exhausted reports whether a device has too little free space to stay in writable groups.
+// Exhausted reports whether a device or a cluster has next to no free space.
 func Exhausted(free, capacity uint64) bool { return free <= capacity/128 }
+
+// BlocksWrites reports whether a device has too little free space to stay in writable groups. A
+// small device may lack room for a shard before it is exhausted. Writes are then refused, so it
+// would never fill any further.
+func BlocksWrites(free, capacity uint64) bool {
+	return Exhausted(free, capacity) || free < min(cfs.MaxShardSize, capacity/32)
+}
 
 // WorthNarrowing reports whether a cluster has enough free space to replace the groups of its
 // exhausted devices. Devices of equal size are exhausted together, and their groups stay.

@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/hostfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/node"
 )
 
@@ -227,4 +228,33 @@ func TestStatusAndStatfsAgreeWithWriters(t *testing.T) {
 			r.violated("after deletes, the failing checks are %q", h.Failing)
 		}
 	})
+}
+
+// A device that has no room for its part of the next write must leave the layout. The first file
+// varies how much room that is.
+func TestSmallDeviceDoesNotFillTheCluster(t *testing.T) {
+	testkit.Bulk(t)
+	const writeBytes, writes = 1 << 20, 48 // The small device holds its part of 44 writes.
+	for _, firstBytes := range []int{writeBytes / 2, writeBytes} {
+		t.Run(fmt.Sprint(firstBytes), func(t *testing.T) {
+			p := threeServers()
+			p.Sites, p.DeviceBytes = []layout{{3, 2}}, 50<<20
+			p.Ballast = func(id cfs.DeviceID) (capacity, used uint64) {
+				if id == cfs.MakeDeviceID(2, 0) {
+					return 0, 0
+				}
+				return 100 << 20, 0
+			}
+			simulate(t, p, func(r *run) {
+				s := r.sites[0]
+				s.put("first", content(1, 0, firstBytes))
+				for i := range writes {
+					s.put(fmt.Sprint(i), content(1, 0, writeBytes))
+				}
+				if !slices.Contains(s.status().Health.Failing, "device-full") {
+					r.violated("the small device is not full")
+				}
+			})
+		})
+	}
 }

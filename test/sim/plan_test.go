@@ -45,6 +45,8 @@ type plan struct {
 	Hardware            node.Machine `json:",omitzero"` // of each server
 	MaxConnections      int          `json:",omitempty"`
 	MaxLeases           int          `json:",omitempty"`
+	// Ballast is that of node.Config, for scenarios with unequal devices.
+	Ballast func(cfs.DeviceID) (capacity, used uint64) `json:"-"`
 	// Level, if set, is the feature level at the start. The sites are upgraded during the faults.
 	Level cfs.Level `json:",omitempty"`
 	// RowTime is how long a state machine takes for a row. Without it, the log has no backlog.

@@ -69,6 +69,7 @@ func (s *site) configure(cfg *node.Config) {
 	// The defaults depend on the real machine's memory.
 	cfg.MaxLeases, cfg.MaxConnections, cfg.MetadataCacheBytes = cmp.Or(s.MaxLeases, 1<<18), cmp.Or(s.MaxConnections, 256), 256<<20
 	cfg.Machine = s.Hardware
+	cfg.Ballast = s.Ballast
 	cfg.OutAfter, cfg.Timeouts.SessionLimit = s.OutAfter, sessionLimit
 	cfg.ClockJump = func() time.Duration { return s.ClockOffset + time.Duration(s.clockJumps[cfg.NodeID].Load()) }
 	cfg.ApplyDelay = func(rows int) time.Duration { return time.Duration(int64(rows) * s.rowTimes[cfg.NodeID].Load()) }

@@ -163,7 +163,8 @@ func (hb *heartbeat) exhausted(current cfs.Device) bool {
 		return false
 	}
 	free := v.Capacity - min(v.Used, v.Capacity)
-	return layout.Exhausted(free, v.Capacity) || current.Full && !layout.WorthNarrowing(free, v.Capacity)
+	staysOut := current.Full && !layout.WorthNarrowing(free, v.Capacity)
+	return layout.BlocksWrites(free, v.Capacity) || staysOut
 }
 
 // domain returns the failure domain that the map should record for the node.
