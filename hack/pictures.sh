@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Takes docs/dashboard.png and docs/flame.svg while fio writes and reads on a default cluster.
+# Takes docs/dashboard.png, docs/slow-operations.png and docs/flame.svg while fio writes and reads on
+# a default cluster.
 # TRIAL=1 uses a light, short load, and writes to bin/trial.
 set -euo pipefail
 # shellcheck source=hack/publish.sh
@@ -14,6 +15,7 @@ chromium=$(command -v chromium) || fail "chromium is not installed: run make dep
 inmount_up
 # shellcheck source=/dev/null
 source "$base/c/env"
+bin/cfs admin health mute file-backup-old --note "test cluster" --server "unix:$base/c/node-1/data/node.sock"
 
 fio --directory="$mnt" --output="$base/fio.log" --thread --bs=1M --fallocate=none --time_based --runtime=10m "${load[@]}" \
   --name=checkpoint --rw=write --fsync=256 --unlink_each_loop=1 --name=dataset --rw=read --direct=1 &
@@ -26,10 +28,11 @@ results=$({
   step logInWithURL "$CFS_UI_URL"
   sleep "$seconds"
   step picture dashboard
+  step slowPicture slow-operations
 } | (cd mgmt/internal/ui/web && node_modules/.bin/jiti test/browser.ts "$chromium" "$base"))
-[[ $results == $'""\n""' ]] || fail "the browser failed: $results"
+[[ $results == $'""\n""\n""' ]] || fail "the browser failed: $results"
 
 # Other ClaudeFS processes on this machine are in other network namespaces.
 bin/cfs-perf flame --pid "$(pgrep --ns $$ --nslist net -d , -f '^[^ ]*cfs (server|mount) ')" --duration "$flame" -o "$base/flame.svg"
 kill "$fio" 2>/dev/null || fail "fio ended early: $(<"$base/fio.log")"
-install -v -m 644 -t "$out/docs" "$base"/{dashboard.png,flame.svg}
+install -v -m 644 -t "$out/docs" "$base"/{dashboard.png,slow-operations.png,flame.svg}

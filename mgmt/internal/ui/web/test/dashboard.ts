@@ -103,10 +103,10 @@ export class Dashboard {
     await this.screenshot(name);
   }
 
-  async screenshot(name: string): Promise<void> {
+  async screenshot(name: string, fullPage = true): Promise<void> {
     const file = path.join(this.screenshotDir, `${name}.png`);
     // Hiding the caret would need an inline style, which the page's policy forbids.
-    await this.page.screenshot({ path: file, fullPage: true, caret: "initial" });
+    await this.page.screenshot({ path: file, fullPage, caret: "initial" });
   }
 }
 

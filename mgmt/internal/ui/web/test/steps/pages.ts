@@ -278,3 +278,12 @@ export async function picture(d: Dashboard, name: string) {
   await d.heading("Healthy").waitFor();
   await d.capture(name);
 }
+
+/** Saves the slowest fsync, which has stages on the mount and the servers, for hack/pictures.sh. */
+export async function slowPicture(d: Dashboard, name: string) {
+  await d.open("Slow operations");
+  await d.page.getByLabel("Kind").fill("fsync");
+  await d.page.keyboard.press("Enter");
+  await d.row("Waterfall", "fsync").waitFor();
+  await d.screenshot(name, false); // A waterfall can be many windows high.
+}
