@@ -12,6 +12,7 @@ func fioCommand() *cobra.Command {
 	var f benchFlags
 	var cfg perf.FioConfig
 	f.size = 1 << 30
+	f.out.text = printFio
 	cmd := &cobra.Command{
 		Use:   "fio [JOBFILE]",
 		Short: "run fio on a mount or disk, optionally compared with another directory",
@@ -20,7 +21,8 @@ Without a job file it runs built-in jobs: sequential writes and reads, small ran
 small durable writes.
 
 With --beside, the same jobs also run in that directory, interleaved, and it is the baseline
-for the ratios. Use a local directory to see what the disk delivers without ClaudeFS.`,
+for the ratios. Use a local directory to see what the disk delivers without ClaudeFS.
+` + fioCPUNote,
 		Example: `  cfs-perf fio --dir /mnt/claudefs --beside /var/tmp
   cfs-perf fio mine.fio --dir /mnt/claudefs --beside /var/tmp --json
   cfs-perf fio --device /dev/nvme1n1 --read-only`,

@@ -33,7 +33,7 @@ type output struct {
 	format     string
 	profile    string
 	profileDir string
-	table      func(*perf.Report) [][]string // nil for Report.Table
+	text       func(io.Writer, *perf.Report) error // nil for printReport with Report.Table
 }
 
 func (o *output) add(fl *pflag.FlagSet) {
@@ -81,12 +81,10 @@ func measure[C any](cmd *cobra.Command, o *output, bench func(context.Context, C
 		return cli.PrintJSON(out, rep)
 	case o.format == formatBench:
 		return rep.WriteBench(out)
+	case o.text != nil:
+		return o.text(out, rep)
 	}
-	table := o.table
-	if table == nil {
-		table = (*perf.Report).Table
-	}
-	return printReport(out, rep, table(rep))
+	return printReport(out, rep, rep.Table())
 }
 
 // printReport prints a report for people, with its figures in a table.
@@ -100,8 +98,15 @@ func printReport(w io.Writer, rep *perf.Report, table [][]string) error {
 			fmt.Fprintln(w, " ", line)
 		}
 	}
+	fmt.Fprintln(w)
+	printFooter(w, rep)
+	return nil
+}
+
+// printFooter prints the machine and the notes.
+func printFooter(w io.Writer, rep *perf.Report) {
 	m := rep.Machine
-	fmt.Fprintf(w, "\n%s; Linux %s, %s, %d CPUs", rep.Device, m.Kernel, m.Go, m.CPUs)
+	fmt.Fprintf(w, "%s; Linux %s, %s, %d CPUs", rep.Device, m.Kernel, m.Go, m.CPUs)
 	if m.Fio != "" {
 		fmt.Fprintf(w, ", %s", m.Fio)
 	}
@@ -109,7 +114,6 @@ func printReport(w io.Writer, rep *perf.Report, table [][]string) error {
 	for _, note := range rep.Notes {
 		fmt.Fprintln(w, "-", cli.OneLine(errors.New(note)))
 	}
-	return nil
 }
 
 // progressOn is a line on w that each call replaces, at most every

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"io"
 	"slices"
 	"time"
 
@@ -76,7 +77,7 @@ func peersCommand() *cobra.Command {
 				hurry(cmd, &f, &cfg)
 			}
 			cfg.Runtime, cfg.Rounds, cfg.Seed = perf.Duration(f.runtime), f.rounds, f.seed
-			f.out.table = (*perf.Report).Beside
+			f.out.text = func(w io.Writer, rep *perf.Report) error { return printReport(w, rep, rep.Beside()) }
 			return measure(cmd, &f.out, record.benchPeers, &cfg, &cfg.Progress)
 		},
 	}
