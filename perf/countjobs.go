@@ -29,9 +29,9 @@ var jobCounters = []counterTerm{
 // maxJobOps bounds the operations of a step.
 const maxJobOps = 100_000_000
 
-// checkJobName returns cfs.Usage unless name is that of a known job or equals extra.
-func checkJobName(flag, name, extra string, known []jobs.Job) error {
-	names := []string{extra}
+// checkJobName returns cfs.Usage unless name is that of a known job or one of extra.
+func checkJobName(flag, name string, known []jobs.Job, extra ...string) error {
+	names := slices.Clone(extra)
 	for _, job := range known {
 		names = append(names, job.Name)
 	}
@@ -43,7 +43,7 @@ func checkJobName(flag, name, extra string, known []jobs.Job) error {
 
 func (c *countsConfig) valid(int64) error {
 	for name, ops := range c.Jobs {
-		if err := checkJobName("jobs", name, toolsJob, jobs.All()); err != nil {
+		if err := checkJobName("jobs", name, jobs.All(), toolsJob); err != nil {
 			return err
 		}
 		if ops < 1 || ops > maxJobOps {

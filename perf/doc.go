@@ -67,7 +67,7 @@
 // report.go (what comes out), drive.go (one round), rounds.go (turns), engines.go
 // and io.go, logrig.go and logbench.go, openbench.go, cleanbench.go, ecbench.go, wirebench.go, file.go (with
 // filecluster.go, query.go, fileshapes.go, overwrite.go), meta.go (with voters.go,
-// commits.go, metashapes.go, metabulk.go), fusebench.go, fio.go, peers.go (with peerfiles.go, peertree.go), then
+// commits.go, metashapes.go, metabulk.go), fusebench.go, fio.go, peers.go (with peersteps.go, peerfiles.go, peertree.go), then
 // ceiling.go (with ceilingloads.go, ceilingcluster.go, usage.go), dataset.go,
 // counts.go (with countloads.go, counters.go), layers.go, observe.go, targets.go, gate.go,
 // verdict.go, summary.go and htmlreport.go; trace.go and flame.go stand alone.

@@ -18,44 +18,81 @@ import (
 // peerThreads is how many threads make small files at the same time, after one alone.
 const peerThreads = 8
 
-// fileWorks are those on one large file.
-func (b *peerBench) fileWorks() []peerWork {
+// largeSequence writes a large file, and reads it cold.
+func (b *peerBench) largeSequence() peerSequence {
+	cold := func(s peerStep) peerStep {
+		s.cold = true
+		s.prepare = func(_ context.Context, d *peerDir) error { return dropCached(d.join(dataFile)) }
+		return s
+	}
+	read := func(ctx context.Context, d *peerDir) (Values, error) { return readFile(ctx, d.join(dataFile)) }
 	large := Labels{"bs": sizeText(largeBytes)}
-	works := []peerWork{
-		{large.with("op", ShapeWrite), BytesPerSecond, func(ctx context.Context, d *peerDir) (Values, error) {
-			if err := os.RemoveAll(d.join(dataFile)); err != nil {
-				return nil, cfs.E("remove the previous file", cfs.KindOf(err), err)
-			}
-			return writeFile(ctx, d.join(dataFile), int64(b.cfg.FileBytes), b.cfg.Seed+uint64(d.round))
-		}},
-		{large.with("op", ShapeRead), BytesPerSecond, func(ctx context.Context, d *peerDir) (Values, error) {
-			if err := dropCached(d.join(dataFile)); err != nil {
-				return nil, err
-			}
-			return readFile(ctx, d.join(dataFile))
-		}},
+	buffered := Labels{"op": ShapeRandRead, "bs": sizeText(smallBytes), "depth": "1", "state": "buffered"}
+	steps := []peerStep{
+		{labels: large.with("op", ShapeWrite), metric: BytesPerSecond, writes: true, run: b.writeLarge},
+		cold(peerStep{labels: large.with("op", ShapeRead), metric: BytesPerSecond, run: read}),
+		cold(peerStep{labels: buffered, metric: IOPS, repeat: fixedTime, run: b.readBuffered}),
 	}
 	if b.fio != "" {
-		works = append(works, b.randomWork(ShapeRandRead, true), b.randomWork(ShapeRandRead, false), b.randomWork(RandWrite, false))
+		steps = append(steps, cold(b.directStep(RandRead)))
 	}
-	labels := Labels{"op": ShapeSyncWrite, "bs": sizeText(smallBytes), "depth": "1", "sync": "fsync"}
-	return append(works, peerWork{labels, IOPS, func(ctx context.Context, d *peerDir) (Values, error) {
-		return syncedWrites(ctx, d.join(dataFile), int64(b.cfg.FileBytes), b.cfg.Seed+uint64(d.round), time.Duration(b.cfg.Runtime))
-	}})
+	return peerSequence{name: largeJobs, steps: steps}
 }
 
-// randomWork is small operations on the large file, by fio: direct and queued, or one at a time through the page cache, which fio empties first.
-func (b *peerBench) randomWork(rw string, buffered bool) peerWork {
-	labels, depth := Labels{"op": rw, "bs": sizeText(smallBytes)}, randDepth
-	if buffered {
-		labels["state"], depth = "buffered", 1
+// overwriteSequences write small blocks at random offsets. They can leave work that starts much
+// later, such as compaction, so each has a new file, and they come last.
+func (b *peerBench) overwriteSequences() (all []peerSequence) {
+	synced := Labels{"op": ShapeSyncWrite, "bs": sizeText(smallBytes), "depth": "1", "sync": "fsync"}
+	steps := []peerStep{{labels: synced, metric: IOPS, repeat: fixedTime, run: func(ctx context.Context, d *peerDir) (Values, error) {
+		job := b.randomJob(d, RandWrite, 1)
+		return syncedWrites(ctx, job.Path, job.SizeBytes, job.Seed, job.Runtime)
+	}}}
+	if b.fio != "" {
+		steps = append(steps, b.directStep(RandWrite))
 	}
-	labels["depth"] = strconv.Itoa(depth)
-	return peerWork{labels, IOPS, func(ctx context.Context, d *peerDir) (Values, error) {
-		run, err := fioTurn(Job{
-			Path: d.join(dataFile), SizeBytes: int64(b.cfg.FileBytes), BlockBytes: smallBytes, Depth: depth, RW: rw, Buffered: buffered,
-			Runtime: time.Duration(b.cfg.Runtime), Seed: b.cfg.Seed + uint64(d.round),
-		}, b.rep)
+	for _, step := range steps {
+		step.writes = true
+		step.prepare = func(ctx context.Context, d *peerDir) error {
+			_, err := b.writeLarge(ctx, d)
+			return err
+		}
+		all = append(all, peerSequence{name: overwriteJobs, steps: []peerStep{step}, last: true})
+	}
+	return all
+}
+
+func (b *peerBench) writeLarge(ctx context.Context, d *peerDir) (Values, error) {
+	return writeFile(ctx, d.join(dataFile), int64(b.cfg.FileBytes), b.cfg.Seed+uint64(d.round))
+}
+
+// randomJob describes small operations on the large file.
+func (b *peerBench) randomJob(d *peerDir, rw string, depth int) Job {
+	return Job{
+		Path: d.join(dataFile), SizeBytes: int64(b.cfg.FileBytes), BlockBytes: smallBytes, Depth: depth, RW: rw,
+		Runtime: time.Duration(b.cfg.Runtime), Seed: b.cfg.Seed + uint64(d.round),
+	}
+}
+
+// readBuffered uses pread, as most programs do. With io_uring, the kernel would retry a read from
+// FUSE in a loop, and take the CPU from the daemon.
+func (b *peerBench) readBuffered(ctx context.Context, d *peerDir) (Values, error) {
+	job := b.randomJob(d, RandRead, 1)
+	job.Buffered = true
+	l, err := openPread(ctx, &job)
+	if err != nil {
+		return nil, err
+	}
+	v, err := drive(ctx, l.steps, smallBytes, job.Runtime)
+	return v, errors.Join(err, l.close())
+}
+
+// directStep has fio queue direct operations.
+func (b *peerBench) directStep(rw string) peerStep {
+	labels := Labels{"op": rw, "bs": sizeText(smallBytes), "depth": strconv.Itoa(randDepth)}
+	return peerStep{labels: labels, metric: IOPS, repeat: fixedTime, run: func(ctx context.Context, d *peerDir) (Values, error) {
+		job := b.randomJob(d, rw, randDepth)
+		job.EndSync = job.writes()
+		run, err := fioTurn(job, b.rep)
 		if err != nil {
 			return nil, err
 		}
@@ -63,53 +100,69 @@ func (b *peerBench) randomWork(rw string, buffered bool) peerWork {
 	}}
 }
 
-// nameWorks are those on small files. Each thread has a directory of its own, unless the row says shared.
-func (b *peerBench) nameWorks() []peerWork {
-	const one, many = "names", "many"
-	work := func(op string, run func(ctx context.Context, d *peerDir) (Values, error)) peerWork {
-		return peerWork{Labels{"op": op, "depth": "1"}, IOPS, run}
-	}
-	parallel := Labels{"op": "create", "depth": strconv.Itoa(peerThreads)}
-	together := func(dirs int, block []byte) func(context.Context, *peerDir) (Values, error) {
-		return func(ctx context.Context, d *peerDir) (Values, error) {
-			v, err := createFiles(ctx, d.join(many), peerThreads, dirs, b.cfg.Files, block)
-			return v, errors.Join(err, os.RemoveAll(d.join(many)))
+// nameSequences are those on small files. Each thread has a directory of its own, unless the row says shared.
+func (b *peerBench) nameSequences() (all []peerSequence) {
+	create := func(labels Labels, threads, dirs int, block []byte) peerStep {
+		return peerStep{
+			labels: labels.with("op", "create").with("depth", strconv.Itoa(threads)), metric: IOPS, writes: true,
+			prepare: func(_ context.Context, d *peerDir) error { return makeDirs(d.path, dirs) },
+			run: func(ctx context.Context, d *peerDir) (Values, error) {
+				return createFiles(ctx, d.path, threads, dirs, b.cfg.Files, block)
+			},
 		}
 	}
-	block := make([]byte, smallBytes)
-	benchutil.Fill(block, b.cfg.Seed)
-	name := func(d *peerDir, i int) string { return filepath.Join(d.path, one, "0", strconv.Itoa(i)) }
 	// Those after create find what it has made.
-	after := func(op string, do func(path string) error) peerWork {
-		return work(op, func(ctx context.Context, d *peerDir) (Values, error) {
-			return eachFile(ctx, 1, b.cfg.Files, func(_, i int) error { return do(name(d, i)) })
-		})
+	after := func(op string, files int, do func(path string) error) peerStep {
+		return peerStep{labels: Labels{"op": op, "depth": "1"}, metric: IOPS, run: func(ctx context.Context, d *peerDir) (Values, error) {
+			return eachFile(ctx, 1, files, func(_, i int) error { return do(filepath.Join(d.path, "0", strconv.Itoa(i))) })
+		}}
 	}
 	const renamed = ".renamed"
-	return []peerWork{
-		work("create", func(ctx context.Context, d *peerDir) (Values, error) {
-			return createFiles(ctx, d.join(one), 1, 1, b.cfg.Files, nil)
-		}),
-		after("stat", func(path string) error { _, err := os.Lstat(path); return err }),
-		after("rename", func(path string) error { return os.Rename(path, path+renamed) }),
-		after("unlink", func(path string) error { return os.Remove(path + renamed) }),
-		{parallel, IOPS, together(peerThreads, nil)},
-		{parallel.with("state", "shared"), IOPS, together(1, nil)},
-		{parallel.with("bs", sizeText(smallBytes)).with("sync", "fsync"), IOPS, together(peerThreads, block)},
+	lstat := func(path string) error { _, err := os.Lstat(path); return err }
+	fresh := after("stat", b.cfg.Files, lstat)
+	fresh.repeat = alongside
+	rename := after("rename", b.cfg.Files, func(path string) error { return os.Rename(path, path+renamed) })
+	rename.writes = true
+	unlink := after("unlink", b.cfg.Files, func(path string) error { return os.Remove(path + renamed) })
+	unlink.writes = true
+
+	// The older names are visited only a few times, so there are more of them.
+	older := after("stat", peerThreads*b.cfg.Files, lstat)
+	older.labels["state"] = "older"
+	older.repeat = warm
+	older.prepare = func(ctx context.Context, d *peerDir) error {
+		err := makeDirs(d.path, 1)
+		if err == nil {
+			_, err = createFiles(ctx, d.path, peerThreads, 1, b.cfg.Files, nil)
+		}
+		return err
 	}
+
+	block := make([]byte, smallBytes)
+	benchutil.Fill(block, b.cfg.Seed)
+	for _, steps := range [][]peerStep{
+		{create(Labels{}, 1, 1, nil), fresh, rename, unlink},
+		{older},
+		{create(Labels{}, peerThreads, peerThreads, nil)},
+		{create(Labels{"state": "shared"}, peerThreads, 1, nil)},
+		{create(Labels{"bs": sizeText(smallBytes), "sync": "fsync"}, peerThreads, peerThreads, block)},
+	} {
+		all = append(all, peerSequence{name: nameJobs, steps: steps, continuous: true})
+	}
+	return all
 }
 
-// createFiles has each thread make n new files in one of so many directories below dir, which is
-// made anew. With a block, each file gets it and is fsynced.
+// makeDirs creates the directories for createFiles.
+func makeDirs(dir string, dirs int) (err error) {
+	for t := 0; t < dirs && err == nil; t++ {
+		err = os.Mkdir(filepath.Join(dir, strconv.Itoa(t)), 0o755)
+	}
+	return err
+}
+
+// createFiles has each thread make n new files in one of so many directories below dir. With a
+// block, each file gets it and is fsynced.
 func createFiles(ctx context.Context, dir string, threads, dirs, n int, block []byte) (Values, error) {
-	if err := os.RemoveAll(dir); err != nil {
-		return nil, cfs.E("remove the previous files", cfs.KindOf(err), err)
-	}
-	for t := range dirs {
-		if err := os.MkdirAll(filepath.Join(dir, strconv.Itoa(t)), 0o755); err != nil {
-			return nil, cfs.E("create "+dir, cfs.KindOf(err), err)
-		}
-	}
 	return eachFile(ctx, threads, n, func(t, i int) error {
 		f, err := os.OpenFile(filepath.Join(dir, strconv.Itoa(t%dirs), strconv.Itoa(t*n+i)), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
 		if err != nil {

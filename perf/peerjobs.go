@@ -1,10 +1,7 @@
 package perf
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -37,12 +34,15 @@ func (c *PeersConfig) checkJobs() error {
 		}
 	}
 	for _, name := range c.Jobs {
-		if err := checkJobName("--job", name, allJobs, slices.Concat(jobs.All(), jobs.Metadata())); err != nil {
+		if slices.Contains(oneMountJobs, name) {
+			continue
+		}
+		if err := checkJobName("--job", name, slices.Concat(jobs.All(), jobs.Metadata()), append([]string{allJobs}, oneMountJobs...)...); err != nil {
 			return err
 		}
-	}
-	if len(c.Jobs) > 0 && len(c.SecondMounts) == 0 {
-		return cfs.Errorf("--job", cfs.Usage, "requires --second")
+		if len(c.SecondMounts) == 0 {
+			return cfs.Errorf("--job", cfs.Usage, "%s requires --second", name)
+		}
 	}
 	if valid := c.JobScale > 0 && c.JobScale <= maxJobScale; !valid && len(c.SecondMounts) > 0 {
 		return cfs.Errorf("--job-scale", cfs.Usage, "invalid value %g: want more than 0 and at most %d", c.JobScale, maxJobScale)
@@ -54,18 +54,23 @@ func (c *PeersConfig) checkJobs() error {
 func (b *peerBench) findOtherMounts(ctx context.Context) error {
 	for _, m := range b.cfg.SecondMounts {
 		i := peerIndex(b.cfg.Peers, m.Name)
-		d := b.dirs[i]
-		other := filepath.Join(m.Dir, filepath.Base(d.path))
+		peer := b.peers[i]
+		other := filepath.Join(m.Dir, filepath.Base(peer.roots[0]))
 		if err := awaitDir(ctx, other); err != nil {
 			return cfs.Errorf("--second", cfs.KindOf(err), "%s does not show the files of %s: %w", m.Dir, b.cfg.Peers[i].Dir, err)
 		}
-		d.others = append(d.others, other)
+		if err := peer.addMount(other); err != nil {
+			return cfs.E("create a directory in "+m.Dir, cfs.KindOf(err), err)
+		}
 	}
-	for i, d := range b.dirs {
-		if name := b.cfg.Peers[i].Name; len(d.others) == 0 {
-			b.rep.note("skipping the jobs in %s: no second mount (--second)", name)
+	if len(b.cfg.selectedJobs()) == 0 {
+		return nil
+	}
+	for _, peer := range b.peers {
+		if len(peer.roots) == 1 {
+			b.rep.note("skipping the jobs in %s: no second mount (--second)", peer.name)
 		} else {
-			b.rep.note("the jobs in %s have %d mounts", name, 1+len(d.others))
+			b.rep.note("the jobs in %s have %d mounts", peer.name, len(peer.roots))
 		}
 	}
 	return nil
@@ -89,70 +94,44 @@ func (c *PeersConfig) selectedJobs() []jobs.Job {
 	return append(selected, slices.DeleteFunc(jobs.Metadata(), unnamed)...)
 }
 
-// jobTurns returns the turns of the selected jobs. A peer finishes a job before the next begins it.
-func (b *peerBench) jobTurns() (turns []turn) {
-	for _, job := range b.cfg.selectedJobs() {
-		job.Ops = max(1, int(float64(job.Ops)*b.cfg.JobScale))
-		// Without a remount, a second epoch would measure only the caches.
-		job.Steps = slices.DeleteFunc(job.Steps, func(s jobs.Step) bool { return s.NonOwner })
-		metric := IOPS
-		if job.Bandwidth {
-			metric = BytesPerSecond
-		}
-		bases := make([]*Row, len(job.Steps))
-		for i, d := range b.dirs {
-			if len(d.others) == 0 {
-				continue
-			}
-			run := &peerJob{Job: job}
-			for s, step := range job.Steps {
-				w := peerWork{Labels{"job": job.Name, "op": step.Name}, metric, func(ctx context.Context, d *peerDir) (Values, error) {
-					return run.step(ctx, d, s)
-				}}
-				t := b.turn(w, i, bases[s])
-				turns, bases[s] = append(turns, t), cmp.Or(bases[s], t.row)
+// jobSequences returns the selected jobs.
+func (c *PeersConfig) jobSequences() (all []peerSequence) {
+	for _, job := range c.selectedJobs() {
+		job.Ops = max(1, int(float64(job.Ops)*c.JobScale))
+		seq := peerSequence{name: job.Name, shared: true}
+		for _, step := range job.Steps {
+			// Without a remount, a second epoch would measure only the caches.
+			if !step.NonOwner {
+				seq.steps = append(seq.steps, jobStep(job, step))
 			}
 		}
+		all = append(all, seq)
 	}
-	return turns
+	return all
 }
 
-// peerJob is the state of a job in one file system.
-type peerJob struct {
-	jobs.Job
-	failed bool // in an earlier step of this round
-}
-
-// step times step i. The first step creates the job's directory, and the last or a failed one
-// removes it. Steps after a failure have no result.
-func (j *peerJob) step(ctx context.Context, d *peerDir, i int) (_ Values, err error) {
-	if i > 0 && j.failed {
-		return Values{}, nil
+func jobStep(job jobs.Job, step jobs.Step) peerStep {
+	trial := func(d *peerDir) jobs.Trial {
+		return jobs.Trial{Dirs: append([]string{d.path}, d.others...), Ops: job.Ops}
 	}
-	// Each round has a new name, because another mount may have cached the old one.
-	step, name := j.Steps[i], fmt.Sprint(j.Name, "-", d.round)
-	t := jobs.Trial{Dirs: []string{d.join(name)}, Ops: j.Ops}
-	for _, other := range d.others {
-		t.Dirs = append(t.Dirs, filepath.Join(other, name))
+	s := peerStep{
+		labels: Labels{"job": job.Name, "op": step.Name}, metric: IOPS, age: step.Settle,
+		writes: step.Access == jobs.Writes, cold: step.Access != jobs.Writes,
+		run: func(ctx context.Context, d *peerDir) (Values, error) {
+			start := time.Now()
+			err := step.Run(ctx, trial(d))
+			rate := float64(job.Ops) / time.Since(start).Seconds()
+			return Values{IOPS: rate, BytesPerSecond: rate * float64(job.RecordBytes)}, err
+		},
 	}
-	defer func() {
-		if j.failed = err != nil; j.failed || i == len(j.Steps)-1 {
-			err = errors.Join(err, os.RemoveAll(t.Dirs[0]))
-		}
-	}()
-	if i == 0 {
-		if err := os.Mkdir(t.Dirs[0], 0o755); err != nil {
-			return nil, err
-		}
+	if job.Bandwidth {
+		s.metric = BytesPerSecond
 	}
-	if err := pause(ctx, step.Settle); err != nil {
-		return nil, err
+	if step.Access == jobs.ReadsOnSecond {
+		s.repeat = eachMount
 	}
-	start := time.Now()
-	err = step.Run(ctx, t)
-	rate := float64(t.Ops) / time.Since(start).Seconds()
-	if err == nil && step.Check != nil {
-		err = step.Check(ctx, t)
+	if step.Check != nil {
+		s.check = func(ctx context.Context, d *peerDir) error { return step.Check(ctx, trial(d)) }
 	}
-	return Values{IOPS: rate, BytesPerSecond: rate * float64(j.RecordBytes)}, err
+	return s
 }

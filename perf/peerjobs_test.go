@@ -1,21 +1,17 @@
 package perf
 
 import (
-	"context"
-	"errors"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/perf/internal/jobs"
 )
 
 func TestPeerJobs(t *testing.T) {
 	cfg := peersConfig(t, Peer{"single", t.TempDir()}, Peer{"a", t.TempDir()}, Peer{"b", t.TempDir()})
-	cfg.SecondMounts, cfg.Jobs, cfg.JobScale, cfg.Rounds = cfg.Peers[1:], []string{"mdtest-hard", "log"}, 0.01, 2
+	cfg.SecondMounts, cfg.Jobs, cfg.JobScale, cfg.Rounds = cfg.Peers[1:], []string{"mdtest-hard", "log"}, 0.002, 2
 	third := filepath.Join(t.TempDir(), "third")
 	if err := os.Symlink(cfg.Peers[2].Dir, third); err != nil {
 		t.Fatal(err)
@@ -40,26 +36,13 @@ func TestPeerJobs(t *testing.T) {
 		"requires --second": func(c *PeersConfig) { c.SecondMounts = nil },
 		"unknown job":       func(c *PeersConfig) { c.Jobs = []string{toolsJob} },
 		"--job-scale":       func(c *PeersConfig) { c.JobScale = 0 },
+		"--min-time":        func(c *PeersConfig) { c.MinTime = -1 },
+		"--settle":          func(c *PeersConfig) { c.Settle = -1 },
 	} {
 		bad := cfg
 		change(&bad)
 		if err := bad.check(); cfs.KindOf(err) != cfs.Usage || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want Usage with %q", err, want)
 		}
-	}
-}
-
-func TestFailedStepEndsPeerJob(t *testing.T) {
-	d := &peerDir{path: t.TempDir()}
-	fail := jobs.Step{Run: func(context.Context, jobs.Trial) error { return io.ErrShortWrite }}
-	j := &peerJob{Job: jobs.Job{Steps: []jobs.Step{fail, fail}}}
-	if _, err := j.step(t.Context(), d, 0); !errors.Is(err, io.ErrShortWrite) {
-		t.Errorf("first step: got %v", err)
-	}
-	if v, err := j.step(t.Context(), d, 1); err != nil || len(v) != 0 {
-		t.Errorf("second step: got %v, %v; want no result", v, err)
-	}
-	if err := os.Remove(d.path); err != nil {
-		t.Errorf("files were left behind: %v", err)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/rawdisk"
@@ -54,12 +55,39 @@ type PeersConfig struct {
 	Quick     bool // a part of Go's source, where Tree is empty
 	Progress  Progress
 
+	// MinTime is the time for which a workload is repeated in each round. If it is 0, a workload
+	// runs once.
+	MinTime Duration
+	// Settle limits the wait for an idle machine before each workload. If it is 0, none waits.
+	Settle Duration
+	// DropCaches drops all caches of the machine before each cold read, and makes the final sync of
+	// a write cover all file systems. It requires root, and slows the machine's other users.
+	DropCaches bool
+
 	// SecondMounts show the directories of the Peers of the same names through other mounts. A
 	// name is repeated for each further mount. Only those peers run the jobs, whose rows also have
 	// the label job.
 	SecondMounts []Peer
-	JobScale     float64  // factor for the number of operations in a job; required with SecondMounts
-	Jobs         []string // if set, only these jobs run, and no other workloads; "all" selects every job
+	JobScale     float64 // factor for the number of operations in a job; required with SecondMounts
+	// Jobs, if set, names the jobs and the groups of workloads on one mount that run. "all" selects
+	// the jobs that run by default.
+	Jobs []string
+}
+
+// The groups of workloads on one mount, for PeersConfig.Jobs.
+const (
+	largeJobs     = "large"
+	nameJobs      = "names"
+	treeJobs      = "tree"
+	warmJobs      = "warm"
+	overwriteJobs = "random-writes"
+)
+
+var oneMountJobs = []string{largeJobs, nameJobs, treeJobs, warmJobs, overwriteJobs}
+
+// selects reports whether any of the groups runs.
+func (c *PeersConfig) selects(groups ...string) bool {
+	return len(c.Jobs) == 0 || slices.ContainsFunc(groups, func(name string) bool { return slices.Contains(c.Jobs, name) })
 }
 
 // maxPeerFiles bounds the small files of a thread.
@@ -84,24 +112,14 @@ func (c *PeersConfig) check() error {
 	if c.Files < 1 || c.Files > maxPeerFiles {
 		return cfs.Errorf("--files", cfs.Usage, "invalid value %d: want 1 to %d", c.Files, maxPeerFiles)
 	}
+	if c.MinTime < 0 || c.MinTime > Duration(time.Hour) {
+		return cfs.Errorf("--min-time", cfs.Usage, "invalid duration %s: want 0 to 1h", time.Duration(c.MinTime))
+	}
+	if c.Settle < 0 {
+		return cfs.Errorf("--settle", cfs.Usage, "invalid duration %s: must not be negative", time.Duration(c.Settle))
+	}
 	return checkTimedRounds(c.Rounds, c.Runtime)
 }
-
-// peerWork is one thing that is done in every directory, in turns.
-type peerWork struct {
-	labels Labels
-	metric Metric // by which directories are compared
-	run    func(ctx context.Context, d *peerDir) (Values, error)
-}
-
-// peerDir is a directory of ours in one that is measured.
-type peerDir struct {
-	path   string
-	others []string // path on the other mounts
-	round  int
-}
-
-func (d *peerDir) join(name string) string { return filepath.Join(d.path, name) }
 
 // peerBench is a PeersConfig at work.
 type peerBench struct {
@@ -109,8 +127,10 @@ type peerBench struct {
 	rep     *Report
 	fio     string // the program
 	scratch string // ours
-	dirs    []*peerDir
-	tree    *sourceTree // nil where there is none
+	peers   []*peerMounts
+	host    *peerHost
+	expiry  time.Duration // the pause before each run of a spaced step
+	tree    *sourceTree   // nil where there is none
 }
 
 // BenchPeers does the same work in each of the directories, in turns: a large file, small
@@ -121,55 +141,68 @@ func BenchPeers(ctx context.Context, cfg PeersConfig) (rep *Report, err error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
-	b := &peerBench{cfg: &cfg, rep: newReport("peers", "")}
+	host, err := newPeerHost("/proc", cfg.DropCaches)
+	if err != nil {
+		return nil, err
+	}
+	b := &peerBench{cfg: &cfg, rep: newReport("peers", ""), host: host, expiry: cacheExpiry}
+	return b.run(ctx)
+}
+
+func (b *peerBench) run(ctx context.Context) (rep *Report, err error) {
 	defer func() { rep, err = afterCleanup(rep, err, b.close()) }()
 	if err := b.open(ctx); err != nil {
 		return nil, err
 	}
-	// Random writes leave work in the background, such as compaction. On a shared machine it slows
-	// whichever workload and file system come next, so these follow all rounds of the others.
-	var first, last []turn
-	for _, t := range b.turns() {
-		if t.row.Labels["op"] == RandWrite {
-			last = append(last, t)
+	var first, last []sequenceTurn
+	for _, seq := range b.sequences() {
+		if seq.last {
+			last = append(last, b.turns(&seq)...)
 		} else {
-			first = append(first, t)
+			first = append(first, b.turns(&seq)...)
 		}
 	}
-	if err := interleave(ctx, cfg.Rounds, first, cfg.Progress); err != nil {
-		return nil, err
+	for _, turns := range [][]sequenceTurn{first, last} {
+		for round := range b.cfg.Rounds {
+			if err := b.takeTurns(ctx, turns, round); err != nil {
+				return nil, err
+			}
+		}
 	}
-	return b.rep.runRounds(ctx, cfg.Rounds, last, cfg.Progress)
+	return b.rep.finish(), nil
 }
 
 // open makes our directories, and finds out what there is to work with.
 func (b *peerBench) open(ctx context.Context) error {
-	var where []string
-	for _, p := range b.cfg.Peers {
-		if err := benchutil.CheckSpace("--file", p.Dir, int64(b.cfg.FileBytes)); err != nil && len(b.cfg.Jobs) == 0 {
+	if err := b.openPeers(); err != nil {
+		return err
+	}
+	if b.cfg.DropCaches {
+		b.rep.note("cold reads drop all caches of the kernel, but not those of a file system's own processes")
+	} else {
+		b.rep.note("cold reads drop only the file's own pages: a local server's cache may serve them (see --drop-caches)")
+	}
+	if err := b.findOtherMounts(ctx); err != nil {
+		return err
+	}
+	if _, err := b.host.counters(); err != nil {
+		b.rep.note("not counting the disks' bytes, and not waiting for an idle machine: %v", err)
+		b.cfg.Settle = 0
+	}
+	if b.cfg.Settle > 0 {
+		if err := b.host.measureBaseline(ctx); err != nil {
 			return err
 		}
-		path, err := os.MkdirTemp(p.Dir, "cfs-perf-")
-		if err == nil {
-			path, err = filepath.Abs(path)
-		}
-		if err != nil {
-			return cfs.E("create a directory in "+p.Name, cfs.KindOf(err), err)
-		}
-		b.dirs = append(b.dirs, &peerDir{path: path})
-		where = append(where, p.Name+" at "+p.Dir)
 	}
-	b.rep.Device = strings.Join(where, ", ")
-	b.rep.note("cold reads drop only the kernel's page cache, not the caches of a file system's own processes")
-	err := b.findOtherMounts(ctx)
-	if err != nil || len(b.cfg.Jobs) > 0 {
-		return err
+	var err error
+	if b.fio, err = rawdisk.FindFio(); err != nil && b.cfg.selects(largeJobs, overwriteJobs) {
+		b.rep.note("skipping direct random reads and writes: %v", err)
+	}
+	if !b.cfg.selects(treeJobs, warmJobs) {
+		return nil
 	}
 	if b.scratch, err = benchutil.TempDir(b.cfg.Scratch); err != nil {
 		return err
-	}
-	if b.fio, err = rawdisk.FindFio(); err != nil {
-		b.rep.note("skipping random reads and writes: %v", err)
 	}
 	if b.tree, err = b.prepareTree(ctx); err != nil {
 		if ctx.Err() != nil || b.cfg.Tree != "" {
@@ -180,10 +213,35 @@ func (b *peerBench) open(ctx context.Context) error {
 	return nil
 }
 
+// openPeers creates a directory in each peer.
+func (b *peerBench) openPeers() error {
+	var where []string
+	for _, p := range b.cfg.Peers {
+		if err := benchutil.CheckSpace("--file", p.Dir, int64(b.cfg.FileBytes)); err != nil && b.cfg.selects(largeJobs, overwriteJobs) {
+			return err
+		}
+		path, err := os.MkdirTemp(p.Dir, "cfs-perf-")
+		if err == nil {
+			path, err = filepath.Abs(path)
+		}
+		if err == nil {
+			peer := &peerMounts{name: p.Name}
+			b.peers = append(b.peers, peer)
+			err = peer.addMount(path)
+		}
+		if err != nil {
+			return cfs.E("create a directory in "+p.Name, cfs.KindOf(err), err)
+		}
+		where = append(where, p.Name+" at "+p.Dir)
+	}
+	b.rep.Device = strings.Join(where, ", ")
+	return nil
+}
+
 func (b *peerBench) close() error {
 	var err error
-	for _, d := range b.dirs {
-		err = errors.Join(err, os.RemoveAll(d.path))
+	for _, p := range b.peers {
+		err = errors.Join(err, os.RemoveAll(p.roots[0]))
 	}
 	if b.scratch != "" {
 		err = errors.Join(err, os.RemoveAll(b.scratch))
@@ -191,42 +249,54 @@ func (b *peerBench) close() error {
 	return err
 }
 
-// turns has every directory take its turn at one work before the next one begins.
-func (b *peerBench) turns() []turn {
-	if len(b.cfg.Jobs) > 0 {
-		return b.jobTurns()
-	}
-	works := append(b.fileWorks(), b.nameWorks()...)
+// sequences returns the selected workloads.
+func (b *peerBench) sequences() []peerSequence {
+	all := slices.Concat([]peerSequence{b.largeSequence()}, b.nameSequences(), b.overwriteSequences())
 	if b.tree != nil {
-		works = append(works, b.tree.works()...)
+		all = slices.Concat(all, []peerSequence{b.tree.sequence()}, b.tree.warmSequences())
 	}
-	var turns []turn
-	for _, w := range works {
-		var base *Row
-		for i := range b.dirs {
-			t := b.turn(w, i, base)
-			turns, base = append(turns, t), cmp.Or(base, t.row)
-		}
-	}
-	return append(turns, b.jobTurns()...)
+	all = slices.DeleteFunc(all, func(s peerSequence) bool { return !b.cfg.selects(s.name) })
+	return append(all, b.cfg.jobSequences()...)
 }
 
-// turn adds the row of a workload in peer i. A failure becomes a note in the report.
-func (b *peerBench) turn(w peerWork, i int, base *Row) turn {
-	p := b.cfg.Peers[i]
-	row := b.rep.row(w.labels.with("engine", p.Name), base)
-	row.compare = []Metric{w.metric}
-	return turn{row, func(ctx context.Context) (Values, error) {
-		b.dirs[i].round = len(row.Rounds)
-		v, err := w.run(ctx, b.dirs[i])
-		if err != nil && ctx.Err() == nil {
-			b.rep.note("%s in %s failed: %v", w.labels, p.Name, err)
-			return Values{}, nil
+// sequenceTurn is a sequence in one peer, with a row for each step.
+type sequenceTurn struct {
+	seq  *peerSequence
+	peer *peerMounts
+	rows []*Row
+}
+
+// turns adds the rows of a sequence, for each peer that can run it. Ratios are to the first.
+func (b *peerBench) turns(seq *peerSequence) (turns []sequenceTurn) {
+	for _, peer := range b.peers {
+		if !seq.shared || len(peer.roots) > 1 {
+			turns = append(turns, sequenceTurn{seq: seq, peer: peer})
 		}
-		delete(v, CPUPerOp) // that of this process: others do the work
-		delete(v, AllocsPerOp)
-		return v, err
-	}}
+	}
+	for _, step := range seq.steps {
+		var base *Row
+		for i, t := range turns {
+			row := b.rep.row(step.labels.with("engine", t.peer.name), base)
+			row.compare = []Metric{step.metric}
+			turns[i].rows = append(t.rows, row)
+			base = cmp.Or(base, row)
+		}
+	}
+	return turns
+}
+
+// takeTurns adds one round to the rows of the turns.
+func (b *peerBench) takeTurns(ctx context.Context, turns []sequenceTurn, round int) error {
+	for _, t := range turns {
+		values, err := b.runSequence(ctx, t.seq, t.peer, round)
+		if err != nil {
+			return err
+		}
+		for i, row := range t.rows {
+			row.Rounds = append(row.Rounds, values[i])
+		}
+	}
+	return nil
 }
 
 // Beside is the report with a column for each engine and a line for each work, titles

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/rawdisk"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestParsePeer(t *testing.T) {
@@ -34,8 +34,13 @@ func TestParsePeer(t *testing.T) {
 // smallModule is a tree that git takes and go builds at once.
 func smallModule(t *testing.T) string {
 	t.Helper()
+	return dirWithFiles(t, map[string]string{"go.mod": "module example.org/small\n\ngo 1.24\n", "small.go": "package small\n", "sub/text": "words\n"})
+}
+
+func dirWithFiles(t *testing.T, files map[string]string) string {
+	t.Helper()
 	dir := t.TempDir()
-	for name, text := range map[string]string{"go.mod": "module example.org/small\n\ngo 1.24\n", "small.go": "package small\n", "sub/text": "words\n"} {
+	for name, text := range files {
 		path := filepath.Join(dir, name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			t.Fatal(err)
@@ -54,10 +59,21 @@ func peersConfig(t *testing.T, peers ...Peer) PeersConfig {
 	}
 }
 
+// benchPeersBriefly is BenchPeers without the pauses in which caches expire.
+func benchPeersBriefly(t *testing.T, cfg PeersConfig) (*Report, error) {
+	host, err := newPeerHost("/proc", false)
+	if err = errors.Join(err, cfg.check()); err != nil {
+		return nil, err
+	}
+	b := &peerBench{cfg: &cfg, rep: newReport("peers", ""), host: host}
+	return b.run(t.Context())
+}
+
 func TestBenchPeers(t *testing.T) {
+	testkit.NeedPrograms(t, "git", "make")
 	one, two := t.TempDir(), t.TempDir()
 	cfg := peersConfig(t, Peer{"one", one}, Peer{"two", two})
-	rep, err := BenchPeers(t.Context(), cfg)
+	rep, err := benchPeersBriefly(t, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,13 +84,13 @@ func TestBenchPeers(t *testing.T) {
 		}
 		ops[row.Labels["op"]]++
 	}
-	for _, op := range []string{"write", "read", "syncwrite", "stat", "rename", "unlink", "untar", "find", "grep", "diff", "clone", "build", "rm"} {
-		if ops[op] != 2 {
-			t.Errorf("%s: %d rows, want one for each directory; %v", op, ops[op], rep.Notes)
+	for op, rows := range map[string]int{
+		"write": 1, "read": 1, "syncwrite": 1, "create": 4, "stat": 2, "rename": 1, "unlink": 1, "untar": 1, "find": 1,
+		"grep": 3, "diff": 2, "clone": 1, "build": 1, "rm": 1, "status": 1, "make": 1,
+	} {
+		if ops[op] != 2*rows {
+			t.Errorf("%s: %d rows, want %d for each directory; %v", op, ops[op], rows, rep.Notes)
 		}
-	}
-	if ops["create"] != 8 {
-		t.Errorf("create: %d rows", ops["create"])
 	}
 	table := rep.Beside()
 	if title := table[0]; !slices.Equal(title[len(title)-3:], []string{"unit", "one", "two"}) {
@@ -99,11 +115,14 @@ func TestPeersWithout(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("PATH", only)
-	rep, err := BenchPeers(t.Context(), cfg)
+	rep, err := benchPeersBriefly(t, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 	notes := strings.Join(rep.Notes, "\n")
+	if row, ok := rep.find(Labels{"state": "buffered"}); !ok || row.Median[IOPS] <= 0 {
+		t.Errorf("buffered reads need no fio, but got %+v", row)
+	}
 	for _, want := range []string{"fio", "skipping clone and build: git", "op=find in one failed: find"} {
 		if !strings.Contains(notes, want) {
 			t.Errorf("no word of %q in\n%s", want, notes)
@@ -175,19 +194,42 @@ func TestDropTreeForgetsWhatWasJustWritten(t *testing.T) {
 
 func TestPeersWriteRandomlyAfterAllOtherRounds(t *testing.T) {
 	cfg := peersConfig(t, Peer{"one", t.TempDir()})
-	cfg.Rounds = 2
-	var random int
+	cfg.Rounds, cfg.Jobs = 2, []string{overwriteJobs, largeJobs}
+	var synced int
+	files := map[string]bool{}
 	cfg.Progress = func(text string) {
-		if strings.Contains(text, RandWrite) {
-			random++
-		} else if random > 0 && strings.HasPrefix(text, "round") {
+		switch {
+		case strings.Contains(text, ShapeSyncWrite):
+			synced++
+			dirs, _ := filepath.Glob(filepath.Join(cfg.Peers[0].Dir, "*", "*-*", dataFile))
+			for _, path := range dirs {
+				files[path] = true
+			}
+		case synced > 0 && !strings.Contains(text, RandWrite):
 			t.Errorf("%q follows random writes", text)
 		}
 	}
-	if _, err := rawdisk.FindFio(); err != nil {
-		t.Skip(err)
+	if _, err := BenchPeers(t.Context(), cfg); err != nil || synced != cfg.Rounds || len(files) != 0 {
+		t.Errorf("%d rounds of synced writes found the old files %v, error %v", synced, files, err)
 	}
-	if _, err := BenchPeers(t.Context(), cfg); err != nil || random != cfg.Rounds {
-		t.Errorf("%d rounds of random writes, error %v", random, err)
+}
+
+func TestMakefileHasNothingToDo(t *testing.T) {
+	testkit.NeedPrograms(t, "make")
+	d := &peerDir{path: dirWithFiles(t, map[string]string{cloneName + "/a/b.c": "", cloneName + "/odd: $name": "", cloneName + "/.git/index": ""})}
+	if err := writeMakefile(t.Context(), d); err != nil {
+		t.Fatal(err)
+	}
+	future := time.Now().Add(time.Hour)
+	for _, c := range []struct {
+		changed string
+		hasWork bool
+	}{{".git/index", false}, {"a/b.c", true}} {
+		if err := os.Chtimes(d.join(cloneName+"/"+c.changed), future, future); err != nil {
+			t.Fatal(err)
+		}
+		if err := inDir("make", "--no-builtin-rules")(t.Context(), d); (err != nil) != c.hasWork {
+			t.Errorf("after a change of %s: got %v", c.changed, err)
+		}
 	}
 }

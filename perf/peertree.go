@@ -4,12 +4,12 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -24,6 +24,7 @@ type sourceTree struct {
 	repo    string   // for git; empty where it is left out
 	goroot  string   // Go's own, where the tree is its source and is built as such
 	build   []string // what go build is given, in the clone; nil where it is left out
+	hasMake bool
 }
 
 // maxSaid bounds what is told of a failed program's output.
@@ -60,7 +61,13 @@ func (b *peerBench) prepareTree(ctx context.Context) (*sourceTree, error) {
 		b.rep.note("skipping clone and build: %v", err)
 		return t, nil
 	}
-	if t.planBuild(); t.build == nil {
+	if _, err := program(ctx, "", nil, "make", "--version"); err == nil {
+		t.hasMake = true
+	} else {
+		b.rep.note("skipping make: %v", err)
+	}
+	t.planBuild()
+	if t.build == nil {
 		b.rep.note("skipping build: %s has no go.mod", t.dir)
 	} else if noGo != nil {
 		b.rep.note("skipping build: %v", noGo)
@@ -130,64 +137,82 @@ const (
 	cacheName = "cache"
 )
 
-// treeWork is a work whose time is that of run alone.
-type treeWork struct {
-	op     string
-	before func(d *peerDir) error
-	run    func(ctx context.Context, d *peerDir) error
-}
-
-// works are what a person does with a tree, in an order in which each finds what it needs.
-func (t *sourceTree) works() []peerWork {
-	in := func(args ...string) func(ctx context.Context, d *peerDir) error {
-		return func(ctx context.Context, d *peerDir) error {
-			_, err := program(ctx, d.path, nil, args[0], args[1:]...)
-			return err
-		}
+// sequence is what a person does with a tree, in an order in which each finds what it needs.
+func (t *sourceTree) sequence() peerSequence {
+	var steps []peerStep
+	add := func(op string, run peerAction, s peerStep) {
+		s.labels, s.metric, s.run = Labels{"op": op}, Seconds, run.timed
+		steps = append(steps, s)
 	}
-	all := []treeWork{
-		{"untar", func(d *peerDir) error { return os.Mkdir(d.join(treeName), 0o755) }, in("tar", "-C", treeName, "-xf", t.archive)},
-		{"find", nil, in("find", treeName, "-type", "f", "-size", "+1000k")},
-		{"grep", func(d *peerDir) error { return dropTree(d.join(treeName)) }, grepAll},
-		{"diff", nil, in("diff", "-rq", "--exclude=.git", treeName, t.dir)},
-	}
+	evict := func(_ context.Context, d *peerDir) error { return dropTree(d.join(treeName)) }
+	add("untar", t.untar, peerStep{writes: true, prepare: preload(t.archive)})
+	add("find", inDir("find", treeName, "-type", "f", "-size", "+1000k"), peerStep{repeat: spaced})
+	add("grep", grepAll(treeName), peerStep{cold: true, prepare: evict})
+	add("diff", t.diff, peerStep{prepare: preload(t.dir)})
 	if t.repo != "" {
-		all = append(all, treeWork{"clone", nil, in("git", "clone", "-q", "file://"+t.repo, cloneName)})
+		add("clone", t.clone, peerStep{writes: true, prepare: preload(t.repo)})
 	}
 	if t.build != nil {
-		all = append(all, treeWork{"build", t.layOut, t.goBuild})
+		add("build", t.goBuild, peerStep{writes: true, prepare: t.layOut})
 	}
-	all = append(all, treeWork{"rm", nil, in("rm", "-rf", treeName, rootName, builtName, cacheName)})
-	var works []peerWork
-	for _, w := range all {
-		works = append(works, peerWork{Labels{"op": w.op}, Seconds, w.timed})
-	}
-	return works
+	add("rm", inDir("rm", "-rf", treeName, rootName, builtName, cacheName), peerStep{writes: true})
+	return peerSequence{name: treeJobs, steps: steps}
 }
 
-func (w *treeWork) timed(ctx context.Context, d *peerDir) (Values, error) {
-	if w.before != nil {
-		if err := w.before(d); err != nil {
-			return nil, cfs.E("prepare", cfs.KindOf(err), err)
+// inDir runs a program in the directory of a pass.
+func inDir(name string, args ...string) peerAction {
+	return func(ctx context.Context, d *peerDir) error {
+		_, err := program(ctx, d.path, nil, name, args...)
+		return err
+	}
+}
+
+func (t *sourceTree) untar(ctx context.Context, d *peerDir) error {
+	if err := os.Mkdir(d.join(treeName), 0o755); err != nil {
+		return err
+	}
+	return inDir("tar", "-C", treeName, "-xf", t.archive)(ctx, d)
+}
+
+func (t *sourceTree) diff(ctx context.Context, d *peerDir) error {
+	return inDir("diff", "-rq", "--exclude=.git", treeName, t.dir)(ctx, d)
+}
+
+func (t *sourceTree) clone(ctx context.Context, d *peerDir) error {
+	return inDir("git", "clone", "-q", "file://"+t.repo, cloneName)(ctx, d)
+}
+
+// preload reads a local input into the page cache, which an earlier cold read may have dropped.
+func preload(input string) peerAction {
+	return func(ctx context.Context, _ *peerDir) error {
+		return filepath.WalkDir(input, func(path string, e fs.DirEntry, err error) error {
+			if err != nil || !e.Type().IsRegular() {
+				return err
+			}
+			f, err := os.Open(path)
+			if err != nil {
+				return err
+			}
+			_, err = io.Copy(io.Discard, f)
+			return errors.Join(err, f.Close(), ctx.Err())
+		})
+	}
+}
+
+// grepAll looks into every file below dir for what none has.
+func grepAll(dir string) peerAction {
+	return func(ctx context.Context, d *peerDir) error {
+		err := inDir("grep", "-rlF", "--exclude-dir=.git", "nobody wrote "+filepath.Base(d.path), dir)(ctx, d)
+		var exit *exec.ExitError
+		if errors.As(err, &exit) && exit.ExitCode() == 1 {
+			return nil // it was not found
 		}
+		return err
 	}
-	begun := time.Now()
-	err := w.run(ctx, d)
-	return Values{Seconds: time.Since(begun).Seconds()}, err
-}
-
-// grepAll looks into every file for what none has.
-func grepAll(ctx context.Context, d *peerDir) error {
-	_, err := program(ctx, d.path, nil, "grep", "-rlF", "nobody wrote "+filepath.Base(d.path), treeName)
-	var exit *exec.ExitError
-	if errors.As(err, &exit) && exit.ExitCode() == 1 {
-		return nil // it was not found
-	}
-	return err
 }
 
 // layOut makes the clone of Go's source a GOROOT.
-func (t *sourceTree) layOut(d *peerDir) error {
+func (t *sourceTree) layOut(_ context.Context, d *peerDir) error {
 	if t.goroot == "" {
 		return nil
 	}

@@ -79,6 +79,15 @@ const (
 	shardGets Metric = "shard_gets_per_op" // summed over the servers
 
 	roundTrips Metric = "round_trips_per_op" // serial ones, between a front end and the servers
+
+	timedRuns    Metric = "runs"    // of a workload in one round
+	timedSeconds Metric = "timed_s" // the sum of those runs
+)
+
+// The bytes that all disks of the machine moved during one run of a workload.
+const (
+	DiskReadBytes    Metric = "disk_read_bytes"
+	DiskWrittenBytes Metric = "disk_written_bytes"
 )
 
 // metricInfo says how a metric is shown.
@@ -97,7 +106,7 @@ type metricInfo struct {
 var metricTable = []metricInfo{
 	{IOPS, "IOPS", "%.0f", 1, "op/s", 1, "higher", "/s"},
 	{BytesPerSecond, "MB/s", "%.1f", 1e-6, "MB/s", 1e-6, "higher", "B/s"},
-	{Seconds, "s", "%.2f", 1, "work-ns", 1e9, "lower", "s"},
+	{Seconds, "s", "%.3f", 1, "work-ns", 1e9, "lower", "s"},
 	{P50, "p50 us", "%.1f", 1, "p50-ns", 1e3, "lower", "us"},
 	{P99, "p99 us", "%.1f", 1, "p99-ns", 1e3, "lower", "us"},
 	{P999, "p99.9 us", "%.1f", 1, "p99.9-ns", 1e3, "lower", "us"},
@@ -148,6 +157,10 @@ var metricTable = []metricInfo{
 	{WirePerByte, "wire B/B", "%.2f", 1, "wire-B/B", 1, "lower", ""},
 	{MountAllocs, "mount allocs/op", "%.1f", 1, "mount-allocs/op", 1, "lower", ""},
 	{ServerAllocs, "server allocs/op", "%.1f", 1, "server-allocs/op", 1, "lower", ""},
+	{timedRuns, "runs", "%.0f", 1, "", 0, "", ""},
+	{timedSeconds, "timed s", "%.1f", 1, "", 0, "", "s"},
+	{DiskReadBytes, "disk read MB", "%.1f", 1e-6, "disk-read-MB", 1e-6, "", "B"},
+	{DiskWrittenBytes, "disk written MB", "%.1f", 1e-6, "disk-written-MB", 1e-6, "", "B"},
 }
 
 func infoOf(m Metric) *metricInfo {

@@ -19,15 +19,18 @@ const (
 	quickScale   = 0.05
 )
 
-const peersHelp = `Runs the same workloads in each directory, interleaved, and prints one column per directory:
+const peersHelp = `Runs the same workloads in each directory, interleaved, and prints one column per directory.
+--job selects them by these names:
 
-  write, read      one large file in 1 MiB blocks: written with a final fsync, then read cold
-  randread, -write random 4 KiB direct I/O on that file with fio, queue depth 16
-  syncwrite        random 4 KiB writes, each followed by fsync
-  create to unlink small files on one thread; create also on 8 threads in separate directories,
-                   with and without a 4 KiB write and fsync
-  untar to rm      a source tree: unpack, list (find), search (grep -r, cold), compare
-                   (diff -r), git clone, go build with an empty cache, and remove
+  large          one large file: write it in 1 MiB blocks, and read it cold, in order and at
+                 random (4 KiB: buffered with pread, and direct with fio at queue depth 16)
+  names          small files on one thread: create, stat, rename, unlink, and stat older names;
+                 create also on 8 threads, with and without a 4 KiB write and fsync
+  tree           a source tree: unpack, list (find), search (grep -r, cold), compare (diff -r),
+                 git clone, go build with an empty cache, and remove
+  warm           grep -r right after untar and after git clone; repeated diff -r, git status,
+                 and make with nothing to do
+  random-writes  4 KiB writes to a new large file: each with fsync, and direct at queue depth 16
 
 With --second, a file system also runs these jobs, and all data is verified. Repeat --second for
 each further mount: ior-easy, ior-hard and mdtest-hard use all mounts, and the others two.
@@ -46,8 +49,12 @@ These run only if --job names them:
   fsync-1, fsync-8    append 4 KiB and fsync, on one or eight threads with a file each
   cp                  cp -a of 110 kB files within one mount
 
+A workload starts when the machine is idle, and repeats for --min-time. The time of a write
+includes a final sync. If servers run on this machine, compare them with --drop-caches: without
+it, their page cache can serve a cold read. --json also has the bytes that the disks moved.
+
 The tree is the Go source tree unless --tree is given. Workloads that need a missing tool (fio,
-git, go) are skipped, and a workload that fails has no result. The output notes both.`
+git, go, make) are skipped, and a workload that fails has no result. The output notes both.`
 
 func peersCommand() *cobra.Command {
 	var f benchFlags
@@ -84,15 +91,18 @@ func peersCommand() *cobra.Command {
 	f.add(cmd.Flags(), 3)
 	fl := cmd.Flags()
 	record.add(fl)
-	fl.BoolVar(&cfg.Quick, "quick", false, "quick run: small files, fewer entries, one round, and part of the Go source tree")
+	fl.BoolVar(&cfg.Quick, "quick", false, "quick run: small files, fewer entries, one round, no repetitions or waits, and part of the Go source tree")
 	fl.StringVar(&cfg.Tree, "tree", "", "directory, git repository or archive to use instead of the Go source tree")
 	fl.StringVar(&cfg.Scratch, "scratch", defaultDir(), "local directory for the temporary archive and repository")
 	fl.Var(&cfg.FileBytes, "file", "size of the large file")
 	fl.IntVar(&cfg.Files, "files", 1000, "number of small files per thread")
 	fl.DurationVar(&f.runtime, "runtime", 5*time.Second, "duration of each round of random operations")
 	fl.StringArrayVar(&second, "second", nil, "NAME=DIR: the directory NAME on another mount, for the jobs (repeat for each mount)")
-	fl.StringSliceVar(&cfg.Jobs, "job", nil, `run only these jobs, or "all", and no other workloads`)
+	fl.StringSliceVar(&cfg.Jobs, "job", nil, `run only these workloads or jobs; "all" selects the default jobs of --second`)
 	fl.Float64Var(&cfg.JobScale, "job-scale", 1, "factor for the number of files, records or lines in a job")
+	fl.DurationVar((*time.Duration)(&cfg.MinTime), "min-time", 3*time.Second, "repeat each workload for this long in a round; 0 runs it once")
+	fl.DurationVar((*time.Duration)(&cfg.Settle), "settle", 10*time.Second, "longest wait for an idle machine before each workload; 0 does not wait")
+	fl.BoolVar(&cfg.DropCaches, "drop-caches", false, "drop all caches of this machine before each cold read, and sync all its file systems after each write (as root)")
 	return cmd
 }
 
@@ -110,6 +120,12 @@ func hurry(cmd *cobra.Command, f *benchFlags, cfg *perf.PeersConfig) {
 	}
 	if !fl.Changed("job-scale") {
 		cfg.JobScale = quickScale
+	}
+	if !fl.Changed("min-time") {
+		cfg.MinTime = 0
+	}
+	if !fl.Changed("settle") {
+		cfg.Settle = 0
 	}
 	if !fl.Changed("rounds") {
 		f.rounds = quickRounds

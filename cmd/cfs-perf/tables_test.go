@@ -16,6 +16,7 @@ func TestRecordBecomesTables(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustRun(t, "peers", mount, "--second", mount, "--job", "log,mdtest-hard,checkpoint", "--job-scale", "0.002",
+		"--min-time", "0", "--settle", "0",
 		"--record", record, "--commit", "abc1234", "--describe", "a=My disk: one drive, no RAID")
 
 	// A rejected run leaves the earlier record in place.

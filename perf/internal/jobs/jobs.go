@@ -31,9 +31,20 @@ type Job struct {
 	Steps       []Step
 }
 
+// Access says what a step does with the files of its job.
+type Access int
+
+// The kinds of access.
+const (
+	Writes        Access = iota // creates, changes or removes files
+	ReadsOnSecond               // reads on the second mount only; any mount but the first can be that
+	ReadsOnAll                  // reads each file on another mount than the one that wrote it
+)
+
 // Step is a part of a job that is measured separately. It depends on the first step of its job.
 type Step struct {
-	Name string
+	Name   string
+	Access Access
 	// Settle is the time that live mounts need to publish the writes of the previous step.
 	Settle time.Duration
 	// NonOwner marks a step that runs as another user. It needs root and allow_other.
@@ -56,7 +67,7 @@ type Trial struct {
 func All() []Job {
 	return []Job{
 		dataset("images", 4000, 110_000), dataset("samples", 6000, 4000), checkpoint(),
-		sharedFile("ior-easy", 256, mib), sharedFile("ior-hard", 2000, 47_008), sharedDir(),
+		sharedFile("ior-easy", 1024, mib), sharedFile("ior-hard", 8000, 47_008), sharedDir(),
 		logFile("log", false), logFile("log-watched", true),
 	}
 }

@@ -67,7 +67,7 @@ func sharedFile(name string, records, size int) Job {
 		return t.writeRanks(ctx, t.sharingRanks(), size, path, func(i int) int { return i })
 	}
 	return Job{Name: name, Ops: records, RecordBytes: size, Bandwidth: true, Steps: []Step{
-		{Name: "write", Run: write}, {Name: "read", Settle: attrSettle, Run: readRecords(1, size)},
+		{Name: "write", Run: write}, {Name: "read", Access: ReadsOnSecond, Settle: attrSettle, Run: readRecords(1, size)},
 	}}
 }
 
@@ -83,7 +83,7 @@ func checkpoint() Job {
 		return err
 	}
 	return Job{Name: "checkpoint", Ops: 1024, RecordBytes: mib, Bandwidth: true, Steps: []Step{
-		{Name: "write", Run: write}, {Name: "mmap", Run: load},
+		{Name: "write", Run: write}, {Name: "mmap", Access: ReadsOnSecond, Run: load},
 	}}
 }
 
@@ -133,5 +133,5 @@ func logFile(name string, watched bool) Job {
 		})
 		return errors.Join(err, f.Close())
 	}
-	return Job{Name: name, Ops: 20_000, RecordBytes: size, Steps: []Step{{Name: "append", Run: write, Check: readRecords(0, size)}}}
+	return Job{Name: name, Ops: 100_000, RecordBytes: size, Steps: []Step{{Name: "append", Run: write, Check: readRecords(0, size)}}}
 }

@@ -101,7 +101,7 @@ func lookups() Job {
 	}
 	return Job{Name: "lookups", Ops: 6000, RecordBytes: tr.size, Steps: []Step{
 		{Name: "write", Run: tr.write},
-		{Name: "stat", Settle: leasesIdle, Run: stat},
+		{Name: "stat", Access: ReadsOnSecond, Settle: leasesIdle, Run: stat},
 	}}
 }
 

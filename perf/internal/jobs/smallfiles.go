@@ -23,8 +23,8 @@ const (
 func dataset(name string, files, size int) Job {
 	return Job{Name: name, Ops: files, RecordBytes: size, Steps: []Step{
 		{Name: "ingest", Run: func(ctx context.Context, t Trial) error { return t.ingest(ctx, size) }},
-		{Name: "epoch", Settle: 6 * time.Second, Run: epoch(size, unix.Openat)},
-		{Name: "epoch-nonowner", NonOwner: true, Run: epoch(size, openAsNobody)},
+		{Name: "epoch", Access: ReadsOnSecond, Settle: 6 * time.Second, Run: epoch(size, unix.Openat)},
+		{Name: "epoch-nonowner", Access: ReadsOnSecond, NonOwner: true, Run: epoch(size, openAsNobody)},
 	}}
 }
 
@@ -96,8 +96,8 @@ func openAsNobody(dir int, name string, flags int, mode uint32) (fd int, err err
 // read on the next mount, and removed on its own.
 func sharedDir() Job {
 	const size = 3901
-	step := func(name string, shift int, do func(path string, i int) error) Step {
-		return Step{Name: name, Run: func(ctx context.Context, t Trial) (err error) {
+	step := func(name string, access Access, shift int, do func(path string, i int) error) Step {
+		return Step{Name: name, Access: access, Run: func(ctx context.Context, t Trial) (err error) {
 			ranks, batch := t.sharingRanks(), t.Ops
 			if t.Lockstep {
 				batch = ranks
@@ -109,12 +109,13 @@ func sharedDir() Job {
 			return err
 		}}
 	}
-	return Job{Name: "mdtest-hard", Ops: 2000, RecordBytes: size, Steps: []Step{
-		step("create", 0, func(path string, i int) error { return os.WriteFile(path, record(i, size), 0o644) }),
-		step("read", 1, func(path string, i int) error {
+	// With fewer files, the removal would mostly measure how the mounts begin to share the directory.
+	return Job{Name: "mdtest-hard", Ops: 10_000, RecordBytes: size, Steps: []Step{
+		step("create", Writes, 0, func(path string, i int) error { return os.WriteFile(path, record(i, size), 0o644) }),
+		step("read", ReadsOnAll, 1, func(path string, i int) error {
 			got, err := os.ReadFile(path)
 			return cmp.Or(err, verify(path, got, i, size))
 		}),
-		step("remove", 0, func(path string, _ int) error { return os.Remove(path) }),
+		step("remove", Writes, 0, func(path string, _ int) error { return os.Remove(path) }),
 	}}
 }
