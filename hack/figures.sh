@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Measures ClaudeFS with and without TLS, JuiceFS and MooseFS if their programs are in PATH, and the
-# local disk. Then it generates the tables of the README and the manual from the record.
+# Measures ClaudeFS by default, without TLS and as the install page sets it up, JuiceFS and MooseFS
+# if their programs are in PATH, and the local disk. Then it generates the tables of the README and
+# the manual from the record. It drops all caches of the machine before each cold read.
 #   usage: hack/figures.sh [FLAG OF cfs-perf peers...]
 # FIGURES=io-uring instead compares ClaudeFS with and without io_uring, in a record of its own.
-# CFS_DEMO_PARENT selects the disk. TRIAL=1 uses tiny sizes, and writes to bin/trial.
+# CFS_DEMO_PARENT selects the disk. TRIAL=1 uses tiny sizes, drops no caches, and writes to bin/trial.
 set -euo pipefail
 # shellcheck source=hack/publish.sh
 source "$(dirname "${BASH_SOURCE[0]}")/publish.sh"
@@ -16,10 +17,11 @@ peers)
   ;;
 io-uring)
   pages=(docs/reference/limits.md) record=$out/docs/reference/figures-io-uring.json
-  mounts=2 args=(--file 256MiB --files 300 --runtime 2s --job-scale 0.25 --tree internal --rounds 5)
+  mounts=2 args=(--file 256MiB --files 300 --runtime 2s --job-scale 0.25 --tree internal)
   ;;
 *) fail "unknown FIGURES \"$FIGURES\": want peers or io-uring" ;;
 esac
+args+=(--rounds 5 --drop-caches --settle 1m)
 if [[ -n ${TRIAL:-} ]]; then
   devices=(--device-size 1GiB)
   args=(--quick --file 16MiB --files 10 --runtime 200ms --job-scale 0.01 --tree ec)
@@ -86,6 +88,8 @@ add_system() {
 
 # wrapper is the command that starts the servers and mounts of the next cluster.
 wrapper=()
+# server_flags are further flags of the next cluster.
+server_flags=()
 
 # mount_claudefs CLUSTER [FLAG...] MOUNTPOINT
 mount_claudefs() (
@@ -96,7 +100,7 @@ mount_claudefs() (
 
 # add_claudefs NAME TLS DESCRIPTION [MOUNT FLAG...]
 add_claudefs() {
-  quietly "${wrapper[@]}" bin/cfs demo up --dir "$work/$1" --tls "$2" "${devices[@]}"
+  quietly "${wrapper[@]}" bin/cfs demo up --dir "$work/$1" --tls "$2" "${devices[@]}" "${server_flags[@]}"
   add_system "$1" "$3" quietly mount_claudefs "$work/$1" "${@:4}"
 }
 
@@ -145,6 +149,9 @@ add_moosefs() {
 add_claudefs cfs on "ClaudeFS: default settings, with TLS; three voters and 4+2, from \`cfs demo up ${devices[*]}\`"
 if [[ $FIGURES == peers ]]; then
   add_claudefs cfs-plain off "ClaudeFS without TLS: the same with \`--tls off\`"
+  (umask 077 && od -An -N32 -tx1 /dev/urandom | tr -d ' \n' >"$work/master.key")
+  server_flags=(--master-key-file "$work/master.key")
+  add_claudefs cfs-installed on "ClaudeFS as installed: the settings of the install page, which add encryption at rest and \`--transport dev\`" --transport dev
   if installed JuiceFS juicefs redis-server redis-cli; then add_juicefs; fi
   if installed MooseFS mfsmaster mfschunkserver mfsmount mfssetgoal mfssettrashtime; then add_moosefs; fi
   mkdir "$work/local"

@@ -2,6 +2,7 @@ package perf
 
 import (
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -44,8 +45,9 @@ func TestReadmeSaysTheSame(t *testing.T) {
 		t.Fatalf("%d rows in README.md, %d in %s", len(some), len(all), page)
 	}
 	for _, row := range some {
-		// The manual may have further columns.
-		if !slices.ContainsFunc(all, func(full string) bool { return strings.HasPrefix(full, row) }) {
+		// The manual may have further columns, also between those of the README.
+		excerpt := regexp.MustCompile("^" + strings.ReplaceAll(regexp.QuoteMeta(row), ` \| `, ` \| (.* \| )?`))
+		if !slices.ContainsFunc(all, excerpt.MatchString) {
 			t.Errorf("%s lacks the row %s", page, row)
 		}
 	}

@@ -23,9 +23,11 @@ func tablesCommand() *cobra.Command {
   setup      the commit, the machine, the settings and the file systems
   one-mount  the workloads on a single mount
   jobs       the jobs on several mounts
-  summary    five jobs, and the two others that the first file system loses by the most
+  summary    how often the first file system leads, ties and loses, with the largest differences
   ratios     every workload, with the speed of each file system as a ratio to the first
+  disk       every workload, with the bytes that the disks read and wrote during one run
 
+A lead or a loss counts only if the rounds do not overlap.
 A record with --label LABEL replaces only regions that begin with <!-- figures of LABEL: NAME -->.`,
 		Example: "  cfs-perf tables run.json report.md",
 		Args:    cobra.MinimumNArgs(2),

@@ -7,6 +7,6 @@
 //	<!-- end of figures -->
 //
 // Record.Update replaces the text of each region. The regions are "setup", "one-mount", "jobs",
-// "summary" and "ratios". A page can show several records: the regions of one with the label L
-// begin with "figures of L:" instead.
+// "summary", "ratios" and "disk". A page can show several records: the regions of one with the
+// label L begin with "figures of L:" instead.
 package figures

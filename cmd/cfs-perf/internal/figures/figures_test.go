@@ -26,7 +26,7 @@ func sampleRecord() *Record {
 	}
 	add := func(job, op string, m perf.Metric, medians ...float64) {
 		for i, v := range medians {
-			row := &perf.Row{Labels: perf.Labels{"op": op, "engine": r.Systems[i].Name}, Rounds: []perf.Values{{m: 9 * v}, {m: v}, {m: v / 2}}}
+			row := &perf.Row{Labels: perf.Labels{"op": op, "engine": r.Systems[i].Name}, Rounds: []perf.Values{{m: 1.25 * v}, {m: v}, {m: v / 2}}}
 			if job != "" {
 				row.Labels["job"] = job
 			}
@@ -34,11 +34,12 @@ func sampleRecord() *Record {
 		}
 	}
 	add("images", "ingest", perf.IOPS, 1234567, 999.7, 50)
+	r.Report.Rows[0].Median = perf.Values{perf.DiskReadBytes: 4096, perf.DiskWrittenBytes: 1234e6}
 	r.Report.Rows[2].Rounds[0] = perf.Values{}
 	add("checkpoint", "write", perf.BytesPerSecond, 12.34e6, 20e6, 90e6)
-	add("samples", "ingest", perf.IOPS, 100, 900, 119) // within the noise
-	add("samples", "epoch", perf.IOPS, 100, 100, 130)
-	add("log", "append", perf.IOPS, 100, 100, 200)
+	add("samples", "ingest", perf.IOPS, 100, 900, 200) // the rounds overlap
+	add("samples", "epoch", perf.IOPS, 100, 100, 260)
+	add("log", "append", perf.IOPS, 100, 100, 900)
 	add("", "untar", perf.Seconds, 6, 5, 2, 0.25)
 	add("", "grep", perf.Seconds, 1, 1, 30, 0.1)
 	add("", "rm", perf.Seconds, 1)
@@ -52,18 +53,21 @@ func region(name string) string {
 func TestUpdate(t *testing.T) {
 	for name, want := range map[string]string{
 		"summary": `
-Another file system beats A by over a fifth in 4 of 6 jobs. The table includes the largest losses.
+Against the fastest other file system, A leads in 1 of 6 jobs, ties in 1 and loses in 4.
+A difference counts only if the rounds do not overlap. The table includes the largest of both kinds.
 
-| job | A | tuned A | B |
+| job | A | B | A against the fastest rival |
 |---|---|---|---|
-| write 110 kB files | 1,230,000/s | 1,000/s | failed |
-| write a checkpoint | 12.3 MB/s | 20 MB/s | 90 MB/s |
-| untar a source tree | 6 s | 5 s | 2 s |
-| append lines to a log | 100/s | 100/s | 200/s |
+| grep a source tree cold | 1 s | 30 s | leads, 30.0 times |
+| write a checkpoint | 12.3 MB/s | 90 MB/s | loses, 7.3 times |
+| append lines to a log | 100/s | 900/s | loses, 9.0 times |
+| untar a source tree | 6 s | 2 s | loses, 3.0 times |
+| read 4 kB files shuffled | 100/s | 260/s | loses, 2.6 times |
 
 `,
-		"one-mount": "| 30 s | 0.1 s |\n| rm -rf | 1 s | - | - | - |\n",
-		"jobs":      "| write 4 kB files | 100/s | 900/s | 119/s |\n",
+		"one-mount": "| 30 s | 0.1 s | leads, 30.0 times |\n| rm -rf | 1 s | - | - | - | - |\n",
+		"jobs":      "| write 110 kB files | 1,230,000/s | 1,000/s | failed | - |\n",
+		"disk":      "|---|\n| write 110 kB files | 0; 1,230 | - | - | - |\n\n",
 		"setup":     "`abc1234`, on 2 cores (Test CPU) with 8.0 GiB of memory and Linux 6.14",
 	} {
 		got, err := sampleRecord().Update("before\n" + region(name) + "after\n")
@@ -72,6 +76,34 @@ Another file system beats A by over a fifth in 4 of 6 jobs. The table includes t
 		}
 		if !strings.HasPrefix(got, "before\n") || !strings.HasSuffix(got, "\nafter\n") || strings.Contains(got, "stale") {
 			t.Errorf("%s: replaced the wrong text:\n%s", name, got)
+		}
+	}
+}
+
+func TestVerdictsNeedSeparateRounds(t *testing.T) {
+	for _, c := range []struct {
+		want   string
+		rounds [][]float64 // of the first system, and of its rivals; 0 is a failure
+	}{
+		{"leads, 1.1 times", [][]float64{{110, 109, 111}, {100, 99, 108}, {1, 2, 3}}},
+		{"ties", [][]float64{{500, 108, 600}, {100, 99, 108}}},
+		{"ties", [][]float64{{110, 109, 111}, {100, 99, 108}, {1, 2, 200}}},
+		{"ties", [][]float64{{10, 11, 99}, {100, 99, 108}}},
+		{"loses, 2.0 times", [][]float64{{50, 49, 98}, {100, 99, 108}, {1, 2, 200}}},
+		{"failed", [][]float64{{500, 0, 600}, {100, 99, 108}}},
+		{"-", [][]float64{{1, 2, 3}, {100, 0, 108}}},
+	} {
+		tb := tables{&Record{}, map[string]*perf.Row{}}
+		for i, rates := range c.rounds {
+			name, row := string(rune('a'+i)), &perf.Row{}
+			for _, rate := range rates {
+				row.Rounds = append(row.Rounds, perf.Values{coldRead.metric: rate})
+			}
+			tb.Systems = append(tb.Systems, System{Name: name, Type: name, Mounts: 2})
+			tb.rows[coldRead.labels+"/engine="+name] = row
+		}
+		if got := tb.judge(coldRead).String(); got != c.want {
+			t.Errorf("%v: got %q, want %q", c.rounds, got, c.want)
 		}
 	}
 }

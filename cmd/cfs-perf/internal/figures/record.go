@@ -49,6 +49,10 @@ type settings struct {
 	Seed      uint64        `json:"seed"`
 	Tree      string        `json:"tree,omitempty"`
 	Quick     bool          `json:"quick,omitempty"`
+
+	MinTime    perf.Duration `json:"min_time,omitempty"`
+	Settle     perf.Duration `json:"settle,omitempty"`
+	DropCaches bool          `json:"drop_caches,omitempty"`
 }
 
 // System is a measured file system.
@@ -72,6 +76,7 @@ func NewRecord(cfg perf.PeersConfig, commit string) (*Record, error) {
 		Settings: settings{
 			Rounds: cfg.Rounds, FileBytes: int64(cfg.FileBytes), Files: cfg.Files, Runtime: cfg.Runtime,
 			JobScale: cfg.JobScale, Seed: cfg.Seed, Tree: cfg.Tree, Quick: cfg.Quick,
+			MinTime: cfg.MinTime, Settle: cfg.Settle, DropCaches: cfg.DropCaches,
 		},
 	}
 	for _, p := range cfg.Peers {

@@ -13,12 +13,8 @@ import (
 	"github.com/claudefs/claudefs/perf"
 )
 
-const (
-	// noiseRatio is the ratio up to which two results count as equal.
-	noiseRatio = 1.2
-	// summaryLosses is the number of lost workloads that the summary adds to the headline jobs.
-	summaryLosses = 2
-)
+// summaryExtremes is the number of leads, and of losses, that the summary adds to its fixed rows.
+const summaryExtremes = 3
 
 // tables renders the regions of a record.
 type tables struct {
@@ -29,8 +25,7 @@ type tables struct {
 // regions returns the text of each region, by name.
 func (r *Record) regions() (map[string]string, error) {
 	t := tables{r, map[string]*perf.Row{}}
-	jobs := slices.Concat(headlineJobs, otherJobs)
-	all := slices.Concat(jobs, oneMountWorkloads)
+	all := slices.Concat(oneMountWorkloads, sharedWorkloads)
 	for _, row := range r.Report.Rows {
 		// Omitting a workload silently could hide a loss.
 		labels, _, _ := strings.Cut(row.Labels.String(), "/engine=")
@@ -39,20 +34,27 @@ func (r *Record) regions() (map[string]string, error) {
 		}
 		t.rows[row.Labels.String()] = row
 	}
-	// A local disk has one mount. It runs no jobs, and is no alternative to a shared file system.
+	// A local disk has one mount. It runs no jobs.
 	shared := slices.DeleteFunc(slices.Clone(r.Systems), func(s System) bool { return s.Mounts < 2 })
 	return map[string]string{
 		"setup":     t.setup(),
 		"one-mount": t.table(oneMountWorkloads, r.Systems),
-		"jobs":      t.table(jobs, shared),
-		"summary":   t.summary(all, shared),
-		"ratios":    t.ratios(slices.Concat(oneMountWorkloads, jobs)),
+		"jobs":      t.table(sharedWorkloads, shared),
+		"summary":   t.summary(all),
+		"ratios":    t.ratios(all),
+		"disk":      t.disk(all),
 	}, nil
 }
 
 func (t tables) setup() string {
 	s, m := t.Settings, t.Report.Machine
 	command := fmt.Sprintf("cfs-perf peers --file %s --files %d --runtime %s --job-scale %g", units.Bytes(s.FileBytes), s.Files, time.Duration(s.Runtime), s.JobScale)
+	if s.MinTime > 0 || s.Settle > 0 {
+		command += fmt.Sprintf(" --min-time %s --settle %s", time.Duration(s.MinTime), time.Duration(s.Settle))
+	}
+	if s.DropCaches {
+		command += " --drop-caches"
+	}
 	if s.Quick {
 		command += " --quick"
 	}
@@ -69,49 +71,51 @@ func (t tables) setup() string {
 	return text + markdownTable(rows)
 }
 
-// summary shows the headline jobs, and the largest losses of the first system among the others.
-func (t tables) summary(all []workload, systems []System) string {
-	var compared int
-	var losses []workload
-	ratios := map[workload]float64{}
+// summary counts the outcomes of the first system, and shows its largest leads and losses.
+func (t tables) summary(all []workload) string {
+	byOutcome := map[outcome][]workload{}
 	for _, w := range all {
-		ratios[w] = t.bestRivalRatio(w, systems)
-		if ratios[w] > 0 {
-			compared++
-		}
-		if ratios[w] > noiseRatio {
-			losses = append(losses, w)
-		}
+		o := t.judge(w).outcome
+		byOutcome[o] = append(byOutcome[o], w)
 	}
 	text := fmt.Sprintf("Measured at commit `%s` on %s (%s).\n", t.Commit, units.Count(t.Report.Machine.CPUs, "core"), t.CPU)
-	if compared > 0 {
-		text += fmt.Sprintf("Another file system beats %s by over a fifth in %d of %s.", systems[0].Title, len(losses), units.Count(compared, "job"))
-		if len(losses) > 0 {
-			text += " The table includes the largest losses."
-		}
-		text += "\n"
+	if compared := len(all) - len(byOutcome[uncompared]); compared > 0 {
+		text += fmt.Sprintf("Against the fastest other file system, %s leads in %d of %s, ties in %d and loses in %d.\n",
+			t.Systems[0].Title, len(byOutcome[leads]), units.Count(compared, "job"), len(byOutcome[ties]), len(byOutcome[loses]))
+		text += "A difference counts only if the rounds do not overlap. The table includes the largest of both kinds.\n"
 	}
-	losses = slices.DeleteFunc(losses, func(w workload) bool { return slices.Contains(headlineJobs, w) })
-	slices.SortStableFunc(losses, func(a, b workload) int { return cmp.Compare(ratios[b], ratios[a]) })
-	return text + "\n" + t.table(slices.Concat(headlineJobs, losses[:min(len(losses), summaryLosses)]), systems)
+	fixed := []workload{coldRead, checkpoint}
+	largest := func(o outcome) []workload {
+		rows := slices.DeleteFunc(byOutcome[o], func(w workload) bool { return slices.Contains(fixed, w) })
+		slices.SortStableFunc(rows, func(a, b workload) int { return cmp.Compare(t.judge(b).margin(), t.judge(a).margin()) })
+		return rows[:min(len(rows), summaryExtremes)]
+	}
+	return text + "\n" + t.table(slices.Concat(largest(leads), fixed, largest(loses)), slices.Concat(t.Systems[:1], t.rivals()))
 }
 
-// bestRivalRatio returns the speed of the fastest system of another type, relative to the first
-// system. It is infinite if the first system failed, and 0 if no rival has a result.
-func (t tables) bestRivalRatio(w workload, systems []System) (ratio float64) {
-	speed := func(s System) float64 {
-		v, _ := t.result(w, s)
-		if w.metric == perf.Seconds && v > 0 {
-			return 1 / v
-		}
-		return v
+// disk shows the bytes that the machine's disks moved, which reveal a read from a server's memory.
+func (t tables) disk(workloads []workload) string {
+	rows := [][]string{{"job"}}
+	for _, s := range t.Systems {
+		rows[0] = append(rows[0], s.Title+": MB read; written")
 	}
-	for _, s := range systems {
-		if s.Type != systems[0].Type && speed(s) > 0 {
-			ratio = max(ratio, speed(s)/speed(systems[0]))
+	for _, w := range workloads {
+		row, anyCounted := []string{w.title}, false
+		for _, s := range t.Systems {
+			cell := "-"
+			if r := t.row(w, s); r != nil {
+				if read, ok := r.Median[perf.DiskReadBytes]; ok {
+					cell = threeDigits(math.Round(read/1e6)) + "; " + threeDigits(math.Round(r.Median[perf.DiskWrittenBytes]/1e6))
+					anyCounted = true
+				}
+			}
+			row = append(row, cell)
+		}
+		if anyCounted {
+			rows = append(rows, row)
 		}
 	}
-	return ratio
+	return markdownTable(rows)
 }
 
 // row returns the results of a workload on a system, or nil if it did not run there.
@@ -133,11 +137,16 @@ func (t tables) result(w workload, s System) (median float64, ran bool) {
 	return perf.Median(values)
 }
 
-// table has a column for each system, and a row for each workload that any of them ran.
+// table has a column for each system, and a row for each workload that any of them ran. If
+// the first system has rivals, the last column compares it with them.
 func (t tables) table(workloads []workload, systems []System) string {
 	rows := [][]string{{"job"}}
 	for _, s := range systems {
 		rows[0] = append(rows[0], s.Title)
+	}
+	hasRivals := len(t.rivals()) > 0
+	if hasRivals {
+		rows[0] = append(rows[0], t.Systems[0].Title+" against the fastest rival")
 	}
 	for _, w := range workloads {
 		row, anyRan := []string{w.title}, false
@@ -147,6 +156,9 @@ func (t tables) table(workloads []workload, systems []System) string {
 				cell, anyRan = formatResult(v, w.metric), true
 			}
 			row = append(row, cell)
+		}
+		if hasRivals {
+			row = append(row, t.judge(w).String())
 		}
 		if anyRan {
 			rows = append(rows, row)

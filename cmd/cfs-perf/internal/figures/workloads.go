@@ -9,9 +9,15 @@ type workload struct {
 	metric perf.Metric
 }
 
+// These two are in the summary whatever their results, because training sites look for them first.
+var (
+	coldRead   = workload{"op=read/bs=1MiB", "read a large file cold", perf.BytesPerSecond}
+	checkpoint = workload{"job=checkpoint/op=write", "write a checkpoint", perf.BytesPerSecond}
+)
+
 var oneMountWorkloads = []workload{
 	{"op=write/bs=1MiB", "write a large file and fsync", perf.BytesPerSecond},
-	{"op=read/bs=1MiB", "read a large file cold", perf.BytesPerSecond},
+	coldRead,
 	{"op=randread/bs=4KiB/depth=1/state=buffered", "buffered 4 KiB reads, depth 1", perf.IOPS},
 	{"op=randread/bs=4KiB/depth=16", "direct 4 KiB reads, depth 16", perf.IOPS},
 	{"op=randwrite/bs=4KiB/depth=16", "direct 4 KiB writes, depth 16", perf.IOPS},
@@ -20,7 +26,8 @@ var oneMountWorkloads = []workload{
 	{"op=create/depth=8", "create files, 8 threads", perf.IOPS},
 	{"op=create/depth=8/state=shared", "create files, 8 threads in one directory", perf.IOPS},
 	{"op=create/bs=4KiB/depth=8/sync=fsync", "create, write 4 KiB and fsync, 8 threads", perf.IOPS},
-	{"op=stat/depth=1", "stat", perf.IOPS},
+	{"op=stat/depth=1", "stat fresh names", perf.IOPS},
+	{"op=stat/depth=1/state=older", "stat older names", perf.IOPS},
 	{"op=rename/depth=1", "rename", perf.IOPS},
 	{"op=unlink/depth=1", "unlink", perf.IOPS},
 	{"op=untar", "untar a source tree", perf.Seconds},
@@ -30,18 +37,19 @@ var oneMountWorkloads = []workload{
 	{"op=clone", "git clone", perf.Seconds},
 	{"op=build", "go build", perf.Seconds},
 	{"op=rm", "rm -rf", perf.Seconds},
+	{"op=grep/state=untarred", "grep after untar", perf.Seconds},
+	{"op=grep/state=cloned", "grep after git clone", perf.Seconds},
+	{"op=diff/state=warm", "repeated diff", perf.Seconds},
+	{"op=status/state=warm", "repeated git status", perf.Seconds},
+	{"op=make/state=warm", "make with nothing to do", perf.Seconds},
 }
 
-// headlineJobs are in the summary, whatever their results.
-var headlineJobs = []workload{
+var sharedWorkloads = []workload{
 	{"job=images/op=ingest", "write 110 kB files", perf.IOPS},
 	{"job=images/op=epoch", "read 110 kB files shuffled", perf.IOPS},
-	{"job=checkpoint/op=write", "write a checkpoint", perf.BytesPerSecond},
+	checkpoint,
 	{"job=checkpoint/op=mmap", "load a checkpoint with mmap", perf.BytesPerSecond},
 	{"job=ior-hard/op=write", "all mounts write 47 kB records to one file", perf.BytesPerSecond},
-}
-
-var otherJobs = []workload{
 	{"job=ior-hard/op=read", "read a file of 47 kB records", perf.BytesPerSecond},
 	{"job=ior-easy/op=write", "all mounts write 1 MiB records to one file", perf.BytesPerSecond},
 	{"job=ior-easy/op=read", "read a file of 1 MiB records", perf.BytesPerSecond},
