@@ -29,6 +29,8 @@ type Session struct {
 type Request struct {
 	Value   any // the caller's
 	dropped bool
+	// Its chunks are among those after afterSeq, up to lastSeq. lastSeq is 0 if it has had none.
+	afterSeq, lastSeq uint64
 }
 
 // Dropped reports whether the request's data was dropped after its commit had been withdrawn.
@@ -57,6 +59,8 @@ type Chunk struct {
 	born     time.Time
 	off      uint64
 	data     []byte // its capacity is that of the buffer
+
+	bytesBefore int64 // index.bytes when the index began to cover it
 
 	extents []cfs.Extent // where the bytes are stored
 	epochs  []cfs.PGEpoch

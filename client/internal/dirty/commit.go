@@ -225,6 +225,7 @@ func (f *File) Completes(m Mark) bool {
 	if f.commit.hasAttrs {
 		changes = f.attrs.inCommit
 	}
-	left := func(k *Chunk) bool { return k.seq <= m.seq && k.state != committing }
-	return m.changes <= changes && !slices.ContainsFunc(f.chunks, left)
+	// The committing chunks are the oldest, so the last one up to m decides.
+	n := f.countUpTo(m.seq)
+	return m.changes <= changes && (n == 0 || f.chunks[n-1].state == committing)
 }

@@ -102,6 +102,11 @@
 // that commit finishes. It goes with the last chunk that was written before it, or alone if it is
 // due and no such chunk is left.
 //
+// # Costs
+//
+// The backlog, which is the chunks that are not open, can have many thousands. Writes and successful
+// commits do not look at it, and reads and stat use an index of it. Only failures walk it.
+//
 // # Invariants
 //
 // [File.Verify] checks these. The client calls it in builds with the tag invariants.

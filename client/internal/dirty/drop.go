@@ -22,7 +22,7 @@ func (f *File) EndSession(env Env, ended Session, cause error) {
 // Acknowledge records that a request's write has succeeded. Its data is accepted from now on, so it
 // must no longer be dropped with the request.
 func (f *File) Acknowledge(r *Request) {
-	for _, k := range f.chunks {
+	for _, k := range f.chunks[f.countUpTo(r.afterSeq):f.countUpTo(r.lastSeq)] {
 		if k.key.Request == r {
 			k.key.Request = nil
 		}
@@ -42,6 +42,7 @@ func (f *File) remove(env Env, matches func(*Chunk) bool, cause error) {
 		if !matches(k) {
 			return false
 		}
+		f.index = nil
 		if cause != nil {
 			env.Salvage(k, cause)
 		}
@@ -60,5 +61,25 @@ func (f *File) remove(env Env, matches func(*Chunk) bool, cause error) {
 	})
 	if cause != nil {
 		env.Lose(cause)
+	}
+}
+
+// removeCommitted frees the live chunks of a commit that has taken effect, which are the oldest.
+// Unlike remove, it does not look at the others.
+func (f *File) removeCommitted(env Env, live []*Chunk) {
+	if f.index != nil && f.index.count <= len(live) {
+		f.index = nil
+	}
+	for _, k := range live {
+		if f.index != nil {
+			f.index.removeOldest(k)
+		}
+		env.Free(k)
+	}
+	clear(f.chunks[:len(live)])
+	if len(live) == len(f.chunks) {
+		f.chunks = f.chunks[:0] // The next write needs no allocation.
+	} else {
+		f.chunks = f.chunks[len(live):]
 	}
 }

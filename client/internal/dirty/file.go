@@ -2,6 +2,7 @@ package dirty
 
 import (
 	"fmt"
+	"sort"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -12,6 +13,7 @@ type File struct {
 	open    int      // the number of open chunks, which are the newest
 	lastSeq uint64   // of the newest chunk that it has ever had
 	commit  *Commit  // the one that is queued or in flight, or nil
+	index   *index   // nil until a query finds many chunks
 
 	wroteNS int64 // the time of the last write
 	mtimeNS int64 // the same, unless the mtime was set since
@@ -80,12 +82,21 @@ func (f *File) newest() *Chunk { return f.chunks[len(f.chunks)-1] }
 // Open returns the open chunks, oldest first. The caller must not change or keep the slice.
 func (f *File) Open() []*Chunk { return f.chunks[len(f.chunks)-f.open:] }
 
+// countUpTo returns the number of chunks up to a position.
+func (f *File) countUpTo(seq uint64) int {
+	return sort.Search(len(f.chunks), func(i int) bool { return f.chunks[i].seq > seq })
+}
+
 // BytesBetween returns the size of the chunks after from, up to to.
 func (f *File) BytesBetween(from, to Mark) (bytes int64) {
-	for _, k := range f.chunks {
-		if from.seq < k.seq && k.seq <= to.seq {
-			bytes += int64(k.Len())
-		}
+	first, end := f.countUpTo(from.seq), f.countUpTo(to.seq)
+	if x, _ := f.indexed(); x != nil && first < min(end, x.count) {
+		last := f.chunks[min(end, x.count)-1]
+		bytes = last.bytesBefore + int64(last.Len()) - f.chunks[first].bytesBefore
+		first = x.count
+	}
+	for ; first < end; first++ {
+		bytes += int64(f.chunks[first].Len())
 	}
 	return bytes
 }
@@ -93,7 +104,11 @@ func (f *File) BytesBetween(from, to Mark) (bytes int64) {
 // End returns where the next append goes, in a file with the given committed size.
 func (f *File) End(committed uint64) uint64 {
 	end := f.attrs.size(committed)
-	for _, k := range f.chunks {
+	x, rest := f.indexed()
+	if x != nil {
+		end = max(end, x.all.greatest())
+	}
+	for _, k := range rest {
 		end = max(end, k.end())
 	}
 	return end
@@ -102,7 +117,11 @@ func (f *File) End(committed uint64) uint64 {
 // Size returns the size that reads and stat see. Unlike End, it leaves out contended appends.
 func (f *File) Size(committed uint64) uint64 {
 	size := f.attrs.size(committed)
-	for _, k := range f.chunks {
+	x, rest := f.indexed()
+	if x != nil {
+		size = max(size, x.visible.greatest())
+	}
+	for _, k := range rest {
 		if k.key.Mode.visible() {
 			size = max(size, k.end())
 		}

@@ -82,6 +82,7 @@ func TestWhichWritesAChunkTakes(t *testing.T) {
 
 // A write that looked at a chunk of the backlog would dereference nil.
 func TestWriteDoesNotScanTheBacklog(t *testing.T) {
+	const testStripe = 2 * MaxOpen
 	f := File{chunks: make([]*Chunk, 1000)}
 	for i := range uint64(MaxOpen) {
 		if f.Gap(i*10, 0) != 0 || f.IsCrowded(Buffered, testStripe) {
@@ -91,6 +92,16 @@ func TestWriteDoesNotScanTheBacklog(t *testing.T) {
 	}
 	if !f.IsCrowded(Buffered, testStripe) || len(f.Seal(f.Mark(), false, inSession.Session)) != MaxOpen {
 		t.Error("the open chunks are not bounded")
+	}
+}
+
+func TestManyOpenChunksHaveOneStripeOfData(t *testing.T) {
+	var f File
+	for i := uint64(0); !f.IsCrowded(Buffered, testStripe); i++ {
+		write(&f, inSession, "0123456789", i*20, 1)
+	}
+	if len(f.Open()) != manyOpen {
+		t.Errorf("%d chunks of a tenth of a stripe are open", len(f.Open()))
 	}
 }
 

@@ -395,6 +395,16 @@ func (m *model) check() {
 	}
 }
 
+// checkIndex makes the file use an index although it has few chunks, and checks that.
+func (m *model) checkIndex() {
+	if m.f.index == nil {
+		m.f.index = newIndex()
+	}
+	if err := compareWithScan(&m.f, 0, 4*modelFileSize); err != nil {
+		m.fatalf("%v", err)
+	}
+}
+
 // checkRead compares a read with the calls so far, if all of them have succeeded.
 func (m *model) checkRead() {
 	if m.appends || m.losses > 0 || len(m.abandoned) > 0 {
@@ -441,6 +451,7 @@ func (m *model) run() {
 		}
 		m.advance()
 		m.check()
+		m.checkIndex()
 		m.checkRead()
 	}
 

@@ -118,7 +118,7 @@ func (f *File) Finish(env Env, c *Commit, r Reply) Followup {
 	switch outcome {
 	case Committed:
 		// Stored -> freed. The committed file has the bytes now, so there is no loss to report.
-		f.removeBatch(env, live, nil)
+		f.removeCommitted(env, live)
 		if c.empties {
 			f.attrs.emptied = false
 		}
@@ -136,7 +136,7 @@ func (f *File) Finish(env Env, c *Commit, r Reply) Followup {
 
 	case Moved:
 		// The stripes are still good. The next commit checks the new offset in the same way.
-		moveTo(live, r.Size)
+		f.moveTo(live, r.Size)
 		return f.retryAttrs(c)
 
 	case Withdrawn:
@@ -222,7 +222,9 @@ func putAgain(env Env, chunks []*Chunk) {
 	env.PutAgain(chunks)
 }
 
-func moveTo(chunks []*Chunk, off uint64) {
+// moveTo gives stored chunks another offset.
+func (f *File) moveTo(chunks []*Chunk, off uint64) {
+	f.index = nil
 	for _, k := range chunks {
 		k.moveTo(off)
 	}
@@ -260,7 +262,7 @@ func (f *File) superseded(env Env, c *Commit, live []*Chunk, r Reply) Followup {
 		}
 		// The offset is only a guess, and the same for all. Each floating chunk gets a commit of its
 		// own, which the leader refuses as Moved until the offset is right.
-		moveTo(live, r.Size)
+		f.moveTo(live, r.Size)
 		if c.hasAttrs {
 			// Nothing is sealed for them: they go with their last chunk, or at the next flush.
 			f.attrs.requeue(f.mtimeNS)

@@ -9,7 +9,11 @@ func (f *File) Read(p []byte, off uint64) (gaps []Span) {
 	end := off + uint64(len(p))
 	gaps = []Span{{off, end}}
 	// Oldest first, because a later chunk covers an earlier one.
-	for _, k := range f.chunks {
+	x, chunks := f.indexed()
+	if x != nil && off < end {
+		chunks = append(x.overlapping(off, end), chunks...)
+	}
+	for _, k := range chunks {
 		if !k.overlaps(off, end) || !k.key.Mode.visible() {
 			continue
 		}

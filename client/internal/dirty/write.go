@@ -7,8 +7,10 @@ import (
 )
 
 const (
-	// MaxOpen bounds the open chunks of a file.
-	MaxOpen = 64
+	// MaxOpen bounds the open chunks of a file. It lets small random writes share a large stripe.
+	MaxOpen = 256
+	// manyOpen is the number of open chunks from which they may have only one stripe of data.
+	manyOpen = 64
 	// rangedStripes is how many stripes of ranged data are gathered for one commit.
 	rangedStripes = 3
 	// minPadded is the size from which a chunk is continued across a gap.
@@ -99,20 +101,33 @@ func (f *File) IsCrowded(m Mode, stripeBytes int) bool {
 	if f.open >= MaxOpen {
 		return true
 	}
-	if !m.ranged() {
+	var limit int
+	switch {
+	case f.open >= manyOpen:
+		// More data would only take memory, and delay its put.
+		limit = stripeBytes
+	case m.ranged():
+		// A recall of the range lease waits for all of these bytes.
+		limit = rangedStripes * stripeBytes
+	default:
 		return false
 	}
-	// A recall of the range lease waits for all of these bytes.
 	bytes := 0
 	for _, k := range f.Open() {
 		bytes += k.Len()
 	}
-	return bytes >= rangedStripes*stripeBytes
+	return bytes >= limit
 }
 
 // Add makes k the newest chunk, for a write whose Slot has none. The caller must Fill it at once.
 // buffer stays in use until Env.Free, or until Chunk.Grow replaces it.
 func (f *File) Add(k *Chunk, w *Write, buffer []byte, now time.Time) {
+	if r := w.Request; r != nil {
+		if r.lastSeq == 0 {
+			r.afterSeq = f.lastSeq
+		}
+		r.lastSeq = f.lastSeq + 1
+	}
 	f.lastSeq++
 	*k = Chunk{Value: k.Value, key: w.Key, appended: true, seq: f.lastSeq, born: now, off: w.Off, data: buffer[:0]}
 	f.chunks = append(f.chunks, k)
