@@ -23,7 +23,7 @@
 //	GETATTR                    is discarded                none is needed
 //	SETATTR, LINK, MKDIR, ...  stores old attributes       they get no timeout
 //	the same, O_TRUNC          lowers the size             a size update waits until it has settled
-//	CREATE                     stores old attributes       a recall waits until it has settled
+//	CREATE                     stores old attributes       a recall waits, and probes for proof
 //	LOOKUP, READDIRPLUS        adds the inode              a recall repeats until it finds the inode
 //	LOOKUP                     renews an expired entry     a recall waits until it has settled
 //	any with an entry          starts the timeout late     the entry counts from its settling
