@@ -12,7 +12,7 @@ import (
 // open. After that they belong to its put, and then to its commit.
 type chunk struct {
 	dirty.Chunk
-	slab     *slab
+	slab     slab
 	sess     *session.Session
 	reserved uint64  // bytes of the session's credit
 	shared   *shared // nil unless its bytes are in stripes
@@ -65,7 +65,7 @@ func (k *chunk) settle() {
 // free releases the stripes, the memory and the reservation of a chunk.
 func (c *Client) free(k *chunk) {
 	k.settle()
-	c.memory.put(k.slab)
+	c.memory.put(&k.slab)
 	k.sess.Space.Spend(k.reserved)
-	k.slab, k.reserved = nil, 0
+	k.reserved = 0
 }

@@ -172,6 +172,9 @@ func unmount(t testing.TB, c *client.Client) {
 	if used := client.BufferedBytes(c); used != 0 {
 		t.Errorf("%d bytes of memory are still in use after Close", used)
 	}
+	if used := client.PooledBytes(c); used != 0 {
+		t.Errorf("%d bytes of buffers were never freed", used)
+	}
 }
 
 // counter returns the client's metric claudefs_client_NAME_total.

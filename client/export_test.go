@@ -50,6 +50,8 @@ func MetadataPool(c *Client) *wire.Pool               { return c.conn.Meta }
 
 func NextStripeCounter(c *Client) uint64 { return c.sessions.Current().Save().NextStripe }
 
+func PooledBytes(c *Client) int { return c.memory.buffers.InUse() }
+
 // The metadata cache.
 
 func HasLockOwners(c *Client) bool { return c.locks.InUse() || len(c.locks.Save()) > 0 }

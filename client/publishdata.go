@@ -77,7 +77,7 @@ func (c *Client) storeAlone(ctx context.Context, data []byte) (_ *chunk, err err
 	if k.slab, err = c.memory.get(ctx, len(data)); err != nil {
 		return nil, err
 	}
-	k.Detach(append(k.slab.b[:0], data...))
+	k.Detach(append(k.slab.Bytes[:0], data...))
 	if err = c.reserveFor(ctx, k); err == nil {
 		err = c.putChunks(ctx, k.sess, []*dirty.Chunk{&k.Chunk})
 	}

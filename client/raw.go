@@ -62,13 +62,13 @@ func (r *Raw) Put(ctx context.Context, p []byte) (*Stripes, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer c.memory.put(buf)
-	copy(buf.b, p)
+	defer c.memory.put(&buf)
+	copy(buf.Bytes, p)
 	put := &Stripes{}
 	for at := 0; at < len(p) && err == nil; {
 		var x cfs.Extent
 		var epoch cfs.PGEpoch
-		if x, epoch, err = c.putStripe(ctx, c.stripes.Put, s, buf.b[at:], len(p)-at); err == nil {
+		if x, epoch, err = c.putStripe(ctx, c.stripes.Put, s, buf.Bytes[at:], len(p)-at); err == nil {
 			x.Off, at = uint64(at), at+int(x.Len)
 			put.Extents, put.Epochs = append(put.Extents, x), append(put.Epochs, epoch)
 		}

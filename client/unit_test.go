@@ -46,7 +46,7 @@ func TestMemoryWaits(t *testing.T) { testkit.Bubble(t, testMemoryWaits) }
 
 func testMemoryWaits(t *testing.T) {
 	m := newMemory(MinMemoryBytes)
-	var all []*slab
+	var all []slab
 	for range 8 {
 		s, err := m.get(t.Context(), 4<<20)
 		must(t, err)
@@ -61,16 +61,19 @@ func testMemoryWaits(t *testing.T) {
 	default:
 		t.Error("no pressure was signalled")
 	}
-	go m.put(all[0])
+	go m.put(&all[0])
 	s, err := m.get(t.Context(), 17<<10)
 	must(t, err)
-	if s.size() != 128<<10 || len(s.b) != s.size()+stripeio.Padding {
-		t.Errorf("slab of %d, %d", s.size(), len(s.b))
+	if s.size != 20<<10 || len(s.Bytes) != s.size || s.cost() != 128<<10 {
+		t.Errorf("a slab for %d bytes has %d, and costs %d", s.size, len(s.Bytes), s.cost())
 	}
-	m.put(s)
-	m.put(nil)
+	if large := all[1]; len(large.Bytes) != large.size+stripeio.Padding {
+		t.Errorf("a slab for %d bytes has %d", large.size, len(large.Bytes))
+	}
+	m.put(&s)
+	m.put(&s)
 	for _, s := range all[1:] {
-		m.put(s)
+		m.put(&s)
 	}
 	if m.used != 0 {
 		t.Errorf("%d in use", m.used)

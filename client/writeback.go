@@ -13,6 +13,8 @@ import (
 func (c *Client) runWriteBack() {
 	tick := time.NewTicker(coherence.MaxDirtyAge / 5)
 	defer tick.Stop()
+	reporter := memoryReporter{onChange: c.cfg.OnDirtyMemory}
+	defer reporter.report(0)
 	for {
 		select {
 		case <-c.ctx.Done():
@@ -28,6 +30,7 @@ func (c *Client) runWriteBack() {
 				c.exclusive.age(n, now)
 			}
 			c.locks.ReturnIdle(now)
+			reporter.report(c.memory.inUse())
 		}
 	}
 }
@@ -45,7 +48,7 @@ func fullestInodes(all []*inode, keep int) (seal []*inode) {
 		n.mu.Lock()
 		for _, k := range n.dirty.Open() {
 			u.data += k.Len()
-			u.memory += k.Capacity()
+			u.memory += chunkOf(k).slab.cost()
 		}
 		n.mu.Unlock()
 		if u.memory > 0 {

@@ -37,7 +37,8 @@ func For(memory int64, cores int) Windows {
 // needs 256 MiB, and a lower limit would keep the garbage collector running.
 func baseHeap(memory int64) int64 { return min(1<<30, max(memory/4, min(256<<20, memory/2))) }
 
-// HeapBytes returns the soft limit of the heap. Dirty data needs as much again for its garbage.
+// HeapBytes returns the soft limit of the heap and the dirty data together. A large window of dirty
+// data counts twice, for the buffers and the bookkeeping of its puts.
 func HeapBytes(memory, writeBytes int64) int64 {
 	base := baseHeap(memory)
 	return base + 2*max(0, writeBytes-max(minWriteBytes, base/4))

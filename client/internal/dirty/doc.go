@@ -104,8 +104,8 @@
 //
 // # Costs
 //
-// The backlog, which is the chunks that are not open, can have many thousands. Writes and successful
-// commits do not look at it, and reads and stat use an index of it. Only failures walk it.
+// The backlog, which is the chunks that are not open, can have many thousands. Writes and
+// successful commits do not look at it, and reads and stat use an index. Only failures walk it.
 //
 // # Invariants
 //

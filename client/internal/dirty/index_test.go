@@ -109,7 +109,8 @@ func TestReadsStatAndCommitsDoNotScanTheBacklog(t *testing.T) {
 
 	request := Key{Session: inSession.Session, Request: new(Request)}
 	newest := addStored(&f, request, []byte{1}, chunks*block)
-	if f.Acknowledge(request.Request); newest.Request() != nil {
+	f.Acknowledge(request.Request)
+	if newest.Request() != nil {
 		t.Error("the chunk still belongs to its request")
 	}
 	commitOldest(&f, 100, nil)
@@ -133,10 +134,12 @@ func TestRewritesDoNotSlowReads(t *testing.T) {
 	if n := len(x.regions[0]) + len(x.regions[1]); n != 2 {
 		t.Errorf("a read looks at %d chunks", n)
 	}
-	if commitOldest(&f, 999, nil); len(x.all) != 1 || len(x.regions) != 2 {
+	commitOldest(&f, 999, nil)
+	if len(x.all) != 1 || len(x.regions) != 2 {
 		t.Errorf("%d ends and %d regions are left for one chunk", len(x.all), len(x.regions))
 	}
-	if commitOldest(&f, 1, nil); f.index != nil {
+	commitOldest(&f, 1, nil)
+	if f.index != nil {
 		t.Error("a clean file keeps its index")
 	}
 }

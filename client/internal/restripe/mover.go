@@ -17,7 +17,7 @@ const maxBuffer = stripeio.MaxStripeBytes
 
 // Buffer is memory that counts against the client's limit until Free is called.
 type Buffer struct {
-	Bytes []byte // with stripeio.Padding
+	Bytes []byte // may be longer than was asked for
 	Free  func()
 }
 

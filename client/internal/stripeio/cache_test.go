@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/bufpool"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
@@ -15,9 +16,7 @@ func fullStripe(i int) stripeRange {
 
 func completeLoad(t *testing.T, c *stripeCache, e *cacheEntry) {
 	t.Helper()
-	data, err := allocStripe(stripeSize)
-	must(t, err)
-	c.finishLoad(e, data, nil)
+	c.finishLoad(e, bufpool.Buffer{Bytes: []byte{0}}, nil)
 }
 
 func TestRepeatedSmallReadsLoadTheStripe(t *testing.T) {
@@ -54,7 +53,7 @@ func TestCacheIsBounded(t *testing.T) {
 	}
 	c.release(held[3], 0)
 	c.release(held[7], 0)
-	if _, added := c.getOrAdd(fullStripe(99)); !added || c.findLocked(fullStripe(7)) != nil || held[7].data != nil {
+	if _, added := c.getOrAdd(fullStripe(99)); !added || c.findLocked(fullStripe(7)) != nil || held[7].isLoaded() {
 		t.Error("the unused stripe was not evicted")
 	}
 	for i, e := range held {
@@ -71,12 +70,12 @@ func TestFailedLoads(t *testing.T) {
 	var c stripeCache
 	r := fullStripe(1)
 	e, _ := c.getOrAdd(r)
-	c.finishLoad(e, nil, ErrShardMissing)
+	c.finishLoad(e, bufpool.Buffer{}, ErrShardMissing)
 	if c.release(e, 0); c.findLocked(r) != nil {
 		t.Error("a missing shard is cached")
 	}
 	e, _ = c.getOrAdd(r)
-	c.finishLoad(e, nil, cfs.Unavailable)
+	c.finishLoad(e, bufpool.Buffer{}, cfs.Unavailable)
 	c.release(e, 0)
 	failedAt := e.usedAt
 	if _, added := c.getOrAdd(r); added || e.usedAt != failedAt {

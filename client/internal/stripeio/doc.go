@@ -45,6 +45,7 @@
 //
 // Whole blocks are received directly into the caller's buffer. A fetch or hedge that loses its race
 // is canceled, and Read waits for it to return, so nothing writes to the buffer after Read returns.
+// All other buffers come from Config.Buffers.
 //
 // # Lock order
 //

@@ -64,7 +64,12 @@ func newFixtureOf(t *testing.T, cfg Config, g cfs.Geometry, stripeSize int) *fix
 	cfg.Pool = wire.NewPool(wire.DialConfig{}, 1)
 	t.Cleanup(func() { cfg.Pool.Close() })
 	f.Client = New(t.Context(), cfg)
-	t.Cleanup(f.Close)
+	t.Cleanup(func() {
+		f.Close()
+		if f.buffers.InUse() != 0 {
+			t.Errorf("%d bytes of buffers were never freed", f.buffers.InUse())
+		}
+	})
 	f.SetHedgeDelay(time.Hour)
 	buf := make([]byte, stripeSize+Padding)
 	rand.NewChaCha8([32]byte{}).Read(buf)

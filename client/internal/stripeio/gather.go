@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/bufpool"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/ec"
 	"github.com/claudefs/claudefs/wire"
@@ -29,8 +30,8 @@ type part struct {
 	shard   int
 	off     uint32 // in the shard
 	buf     []byte
-	scratch bool // buf comes from Client.scratch
-	extra   bool // fetched only for a reconstruction
+	scratch bufpool.Buffer // the memory of buf, unless that is the read's destination
+	extra   bool           // fetched only for a reconstruction
 	state   partState
 	err     error
 }
@@ -47,14 +48,18 @@ func (c *Client) allocPart(rd *shardRead) {
 	}
 	rd.part = part{ticket: rd.extent.Ticket, shard: rd.r.Shard, off: rd.r.Off, buf: rd.dst}
 	if uint32(len(rd.dst)) != rd.r.Len {
-		rd.part.buf, rd.part.scratch = c.scratch.Get(int(rd.r.Len)), true
+		rd.part.useScratch(c.buffers.Get(int(rd.r.Len)))
 	}
 }
 
-func (c *Client) freePart(p *part) {
-	if p.scratch {
-		c.scratch.Put(p.buf)
-		p.buf, p.scratch = nil, false
+func (p *part) useScratch(b bufpool.Buffer) { p.scratch, p.buf = b, b.Bytes }
+
+func (p *part) hasScratch() bool { return p.scratch.Bytes != nil }
+
+func (p *part) free() {
+	if p.hasScratch() {
+		p.scratch.Free()
+		p.buf = nil
 	}
 }
 
@@ -98,7 +103,7 @@ func (s *stripeRead) close() {
 	s.mu.Unlock()
 	s.fetches.Wait()
 	for _, p := range s.parts {
-		s.c.freePart(p)
+		p.free()
 	}
 }
 
@@ -222,7 +227,8 @@ func (s *stripeRead) startFetchLocked(rd *shardRead, shard int, opts gatherOptio
 	ctx, g, id := s.ctx, rd.group, rd.extent.Stripe
 	p := s.reusablePartLocked(shard, &rd.r)
 	if p == nil {
-		p = &part{ticket: rd.extent.Ticket, shard: shard, off: rd.r.Off, buf: s.c.scratch.Get(int(rd.r.Len)), scratch: true, extra: true}
+		p = &part{ticket: rd.extent.Ticket, shard: shard, off: rd.r.Off, extra: true}
+		p.useScratch(s.c.buffers.Get(int(rd.r.Len)))
 		s.parts = append(s.parts, p)
 	}
 	p.state, p.err = partFetching, nil

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/ec"
 	"github.com/claudefs/claudefs/internal/invariants"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
@@ -77,9 +78,46 @@ func TestSlowDevices(t *testing.T) {
 	}
 }
 
+func fetchOf(n uint32) *shardRead { return &shardRead{r: ec.ShardRange{Len: n}} }
+
+func TestReadAheadHasItsOwnLatencies(t *testing.T) {
+	h, direct, ahead := newHedging(), fetchOf(1<<20), fetchOf(1<<20)
+	ahead.readAhead = true
+	for _, step := range []struct {
+		name                  string
+		sampled               *shardRead
+		latency               time.Duration
+		wantDirect, wantAhead time.Duration
+	}{
+		{"a slow link", direct, 90 * time.Millisecond, 90 * time.Millisecond, 90 * time.Millisecond},
+		{"small files", direct, time.Millisecond, time.Millisecond, minReadAheadDelay},
+		{"a long queue", ahead, 30 * time.Millisecond, time.Millisecond, 60 * time.Millisecond},
+		{"a short queue", ahead, 2 * time.Millisecond, time.Millisecond, minReadAheadDelay},
+	} {
+		for range latencySamples {
+			h.class(step.sampled).add(step.latency)
+		}
+		if d, a := h.delay(direct), h.delay(ahead); d != step.wantDirect || a != step.wantAhead {
+			t.Errorf("after %s the delays are %v and %v, want %v and %v", step.name, d, a, step.wantDirect, step.wantAhead)
+		}
+	}
+}
+
+func TestReadAheadIsHedgedAroundASlowDevice(t *testing.T) {
+	f := newFixture(t, Config{})
+	f.SetHedgeDelay(MinHedgeDelay)
+	f.block(t, 0)
+	e := f.cache.addStreamed(wholeStripe(&f.extent), stripeSize)
+	f.startLoad(f.extent, f.maps.Current().Group(1), e)
+	f.verify(t, stripeSize)
+	if wins, others := f.stats.HedgeWins.Load(), f.hedging.large.n; wins == 0 || others > 0 {
+		t.Errorf("%d hedge wins, and %d samples outside the class of read-ahead", wins, others)
+	}
+}
+
 func TestHedgeDelayFollowsLatency(t *testing.T) {
 	h := newHedging()
-	if h.class(maxSmallFetch) != &h.small || h.class(maxSmallFetch+1) != &h.large {
+	if h.class(fetchOf(maxSmallFetch)) != &h.small || h.class(fetchOf(maxSmallFetch+1)) != &h.large {
 		t.Error("wrong size classes")
 	}
 	l := &h.small

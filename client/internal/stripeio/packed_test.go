@@ -86,8 +86,8 @@ func (f *packedFixture) expect(t *testing.T, maxGets, maxBytes int) {
 	}
 	f.cache.mu.Lock()
 	defer f.cache.mu.Unlock()
-	if c := &f.cache; len(c.entries) > 0 || c.streamed != 0 || c.bytes != int64(c.spared) {
-		t.Errorf("%d bytes of %d stripes stay cached", c.bytes-int64(c.spared), len(c.entries))
+	if c := &f.cache; len(c.entries) > 0 || c.streamed != 0 || c.bytes != 0 {
+		t.Errorf("%d bytes of %d stripes stay cached", c.bytes, len(c.entries))
 	}
 }
 

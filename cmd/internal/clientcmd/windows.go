@@ -24,10 +24,12 @@ const (
 type Windows struct {
 	read, write, inFlight units.Bytes
 	connections           int
+	heap                  *heapLimit // set by Add, and shared by copies
 }
 
 // Add declares the flags.
 func (f *Windows) Add(fl *pflag.FlagSet) {
+	f.heap = new(heapLimit)
 	w := clientsize.For(sysmem.Total(), runtime.NumCPU())
 	f.read, f.write, f.inFlight = units.Bytes(w.ReadBytes), units.Bytes(w.WriteBytes), units.Bytes(w.InFlightBytes)
 	fl.Var(&f.read, "read-memory", "size of the in-memory stripe cache for small reads; 0 disables it")
@@ -53,13 +55,18 @@ func (f *Windows) Check() error {
 func (f *Windows) Apply(cfg client.Config) client.Config {
 	cfg.ReadBytes, cfg.MemoryBytes = int64(f.read), int64(f.write)
 	cfg.InFlightBytes, cfg.Connections = int64(f.inFlight), f.connections
+	if f.heap != nil {
+		cfg.OnDirtyMemory = f.heap.addDirty
+	}
 	return cfg
 }
 
-// LimitHeap sets the soft limit of the heap, unless GOMEMLIMIT does. The process needs extraBytes
-// beside its client.
+// LimitHeap sets the soft limit of the heap and the dirty data together, which is GOMEMLIMIT if
+// that is set. The process needs extraBytes beside its client.
 func (f *Windows) LimitHeap(extraBytes int64) {
-	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(clientsize.HeapBytes(sysmem.Total(), int64(f.write)) + extraBytes)
+	if os.Getenv("GOMEMLIMIT") != "" {
+		f.heap.set(debug.SetMemoryLimit(-1))
+		return
 	}
+	f.heap.set(clientsize.HeapBytes(sysmem.Total(), int64(f.write)) + extraBytes)
 }

@@ -1,0 +1,176 @@
+package bufpool
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"os"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/internal/invariants"
+)
+
+// residentBytes asks the kernel how much memory the pool's regions have.
+func residentBytes(t *testing.T, p *Pool) (total int) {
+	t.Helper()
+	pagemap, err := os.Open("/proc/self/pagemap")
+	if err != nil {
+		t.Skipf("the kernel does not show which pages are resident: %v", err)
+	}
+	defer func() { _ = pagemap.Close() }()
+	size := os.Getpagesize()
+	for _, r := range p.regions {
+		entries := make([]byte, 8*regionBytes/size)
+		if _, err := pagemap.ReadAt(entries, int64(reflect.ValueOf(r.memory).Pointer())/int64(size)*8); err != nil {
+			t.Fatal(err)
+		}
+		for entry := range slices.Chunk(entries, 8) {
+			if isPresent := entry[7]&0x80 != 0; isPresent {
+				total += size
+			}
+		}
+	}
+	return total
+}
+
+// use returns a buffer whose pages have been touched, with a mark in each block.
+func use(p *Pool, n int, mark byte) Buffer {
+	b := p.Get(n)
+	for i := 0; i < n; i += 4096 {
+		b.Bytes[i] = mark
+	}
+	b.Bytes[n-1] = mark
+	return b
+}
+
+func checkMarks(t *testing.T, b Buffer) {
+	t.Helper()
+	mark := b.Bytes[len(b.Bytes)-1]
+	for i := 0; i < len(b.Bytes); i += 4096 {
+		if mark == 0 || b.Bytes[i] != mark {
+			t.Fatalf("byte %d of %d is %d, and the last is %d", i, len(b.Bytes), b.Bytes[i], mark)
+		}
+	}
+}
+
+func TestBuffersKeepTheirBytes(t *testing.T) {
+	p, rng := new(Pool), rand.New(rand.NewPCG(1, 2))
+	var live []Buffer
+	for step := range 4000 {
+		switch {
+		case step%500 == 0:
+			p.Release()
+		case rng.IntN(200) >= len(live):
+			n := 1 + rng.IntN(1<<(10+rng.IntN(13)))
+			live = append(live, use(p, n, byte(1+step%255)))
+			if b := live[len(live)-1].Bytes; len(b) != n || cap(b) != n {
+				t.Fatalf("a buffer for %d bytes has length %d and capacity %d", n, len(b), cap(b))
+			}
+		default:
+			i := rng.IntN(len(live))
+			checkMarks(t, live[i])
+			live[i].Free()
+			live = slices.Delete(live, i, i+1)
+		}
+	}
+	for i := range live {
+		checkMarks(t, live[i])
+		live[i].Free()
+	}
+	if p.InUse() != 0 || len(p.regions) < 2 || len(p.free) != len(p.regions) {
+		t.Errorf("%d bytes are in use, and %d regions have %d free spans", p.InUse(), len(p.regions), len(p.free))
+	}
+}
+
+// Each phase keeps a window of buffers of one size, and inherits the memory of the phase before.
+func TestMemoryIsReusedAcrossSizes(t *testing.T) {
+	const window = 64 << 20
+	for _, hugePages := range []bool{true, false} {
+		if !hugePages {
+			if err := unix.Prctl(unix.PR_SET_THP_DISABLE, 1, 0, 0, 0); err != nil {
+				t.Skipf("cannot turn huge pages off: %v", err)
+			}
+			t.Cleanup(func() { _ = unix.Prctl(unix.PR_SET_THP_DISABLE, 0, 0, 0, 0) })
+		}
+		p := new(Pool)
+		var queue []Buffer
+		for _, size := range []int{4 << 10, 4<<20 + 20<<10, 47_000, 1<<20 + 20<<10, 16 << 10, 2 << 20} {
+			for range 2 * window / size {
+				for p.InUse()+size > window {
+					queue[0].Free()
+					queue = queue[1:]
+				}
+				queue = append(queue, use(p, size, 1))
+			}
+		}
+		if got := residentBytes(t, p); got > window*5/4 {
+			t.Errorf("huge pages %v: %d MiB are resident for a window of %d", hugePages, got>>20, window>>20)
+		}
+	}
+}
+
+func TestIdleMemoryIsReturned(t *testing.T) {
+	p, start := new(Pool), time.Now()
+	kept, burst := use(p, 4096, 1), use(p, 20<<20, 2)
+	burst.Free()
+	p.Trim(start)
+	again := use(p, 6<<20, 3)
+	again.Free()
+	p.Trim(start.Add(IdleTime - time.Second))
+	if got := residentBytes(t, p); got < 20<<20 {
+		t.Errorf("%d bytes are resident before any has been idle for long", got)
+	}
+	p.Trim(start.Add(IdleTime))
+	if got := residentBytes(t, p); got < 6<<20 || got > 8<<20 {
+		t.Errorf("%d bytes are resident, want only the pages that were used again", got)
+	}
+	p.Trim(start.Add(2 * IdleTime))
+	if got := residentBytes(t, p); got > pageBytes {
+		t.Errorf("%d bytes are resident, want only the page that is in use", got)
+	}
+	checkMarks(t, kept)
+}
+
+func TestSmallUserHasNoHugePage(t *testing.T) {
+	p := new(Pool)
+	use(p, 100, 1)
+	if got := residentBytes(t, p); got != os.Getpagesize() {
+		t.Errorf("%d bytes are resident", got)
+	}
+}
+
+func TestGetDoesNotAllocate(t *testing.T) {
+	p := new(Pool)
+	if n := testing.AllocsPerRun(100, func() { b := p.Get(4096); b.Free() }); n > 0 && !invariants.Race {
+		t.Errorf("%v allocations", n)
+	}
+}
+
+func TestBufferLargerThanARegion(t *testing.T) {
+	p := new(Pool)
+	b := use(p, regionBytes+1, 1)
+	checkMarks(t, b)
+	b.Free()
+	if len(p.regions) > 0 || b.Bytes != nil {
+		t.Errorf("%d regions, and %d bytes after Free", len(p.regions), len(b.Bytes))
+	}
+}
+
+func TestFreedBufferIsPoisoned(t *testing.T) {
+	b := use(new(Pool), 1, 1)
+	kept := b
+	b.Free()
+	if isPoisoned := bytes.Equal(kept.Bytes, []byte{poison}); isPoisoned != invariants.Enabled {
+		t.Errorf("poisoned = %v", isPoisoned)
+	}
+	defer func() {
+		if recover() == nil {
+			t.Error("a second Free of the same memory went unnoticed")
+		}
+	}()
+	kept.Free()
+}
