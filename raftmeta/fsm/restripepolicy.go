@@ -17,6 +17,9 @@ type RestripePolicy struct {
 	MapVersion uint64
 	// Steady is set if only a change to a file or its stripes can make it worth restriping.
 	Steady bool
+	// KeepsPatches is set if a few small overwrites may stay inline. They give way well before small
+	// files have to leave the metadata.
+	KeepsPatches bool
 
 	best        cfs.Geometry // of the full stripes that can be written now
 	size        uint64       // of a window, in bytes; 0 if nothing can be written
@@ -104,7 +107,8 @@ func (qr *querier) restripePolicy(m *cfs.Map) *RestripePolicy {
 	p.tolerated = max(leastTolerated, free/max((total-free)/(100*tolerance), 1))
 	p.cramped = !layout.WorthNarrowing(free, total)
 	p.size, p.reclaimHeld = uint64(p.best.MaxData()), m.Settings.ReclaimHeld
-	p.inlineFull = qr.Counter(schema.InlineBytes) > qr.config().InlineLimit()/2
+	inline, inlineLimit := qr.Counter(schema.InlineBytes), qr.config().InlineLimit()
+	p.inlineFull, p.KeepsPatches = inline > inlineLimit/2, inline <= inlineLimit/4
 	deferred := slices.ContainsFunc(usage, func(u cfs.GroupUsage) bool { return !p.mayRewrite(p.geometry[u.PG]) })
 	p.Steady = p.size > 0 && !p.cramped && !deferred && !p.inlineFull && p.tolerated >= sparseRatio &&
 		!slices.ContainsFunc(usage, func(u cfs.GroupUsage) bool { return p.lesser[u.PG] || p.stranded[u.PG] })

@@ -115,7 +115,11 @@ func (rq *Queue) Read(r fsm.Reader, m *cfs.Map, q *cfs.Query) (*cfs.Answer, erro
 		if p.RestripePolicy, err = fsm.ReadRestripePolicy(r, m); err != nil {
 			return nil, err
 		}
-		rq.policy.Store(p)
+		if old := rq.policy.Swap(p); old != nil && old.KeepsPatches && !p.KeepsPatches {
+			rq.mu.Lock()
+			rq.changes.AllFiles() // Files with patches have left the queue.
+			rq.mu.Unlock()
+		}
 	}
 	switch {
 	case q.Kind == cfs.QueryWindows && q.Queued:

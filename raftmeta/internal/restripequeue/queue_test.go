@@ -2,6 +2,7 @@ package restripequeue
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -205,4 +206,57 @@ func TestPassFindsFilesOfDeletedSnapshots(t *testing.T) {
 	l.pass(whenIdle, 0)
 	l.do(cfs.Op{Kind: cfs.OpDeleteSnapshot, Ino: cfs.RootIno, Name: "s"})
 	l.pass(whenIdle, 1)
+}
+
+// patch creates a file of full stripes, and overwrites blocks of it inline.
+func (l *leader) patch(stripes, blocks int) {
+	l.Helper()
+	const stripeBytes, blockBytes = 4 << 20, 4096
+	ino := l.do(cfs.Op{Kind: cfs.OpCreate, Dir: cfs.RootIno, Name: fmt.Sprint(l.index), Attr: cfs.Attr{Mode: cfs.ModeRegular}})
+	for i := range uint64(stripes) {
+		x := cfs.Extent{Off: i * stripeBytes, Len: stripeBytes, Kind: cfs.ExtentStripe, PG: 1, Stripe: cfs.StripeID{Session: session, Counter: l.index}, StripeLen: stripeBytes}
+		l.do(cfs.Op{Kind: cfs.OpWrite, Ino: ino, Extents: []cfs.Extent{x}, Epochs: []cfs.PGEpoch{{PG: 1, Epoch: 1}}})
+	}
+	for _, block := range rand.New(rand.NewPCG(1, 2)).Perm(stripes * stripeBytes / blockBytes)[:blocks] {
+		x := cfs.Extent{Off: uint64(block) * blockBytes, Len: blockBytes, Kind: cfs.ExtentInline, Inline: make([]byte, blockBytes)}
+		l.do(cfs.Op{Kind: cfs.OpWrite, Ino: ino, Extents: []cfs.Extent{x}})
+	}
+}
+
+// A minute after the commands of a leader, whose clock stays near 0.
+const aMinuteLater = int64(time.Minute)
+
+func TestFewOverwritesWaitForALongIdleTime(t *testing.T) {
+	l := newLeader(t)
+	l.pass(aMinuteLater, 0)
+	l.patch(32, 200)
+	l.pass(aMinuteLater, 0)
+	if rows := l.pass(aMinuteLater, 0); rows > 100 {
+		t.Errorf("the next pass reads %d rows, so the file is still queued", rows)
+	}
+	found := map[cfs.Window]bool{}
+	l.list(sweepQuery(), found)
+	if len(found) != 32 {
+		t.Errorf("a later sweep lists %d windows", len(found))
+	}
+}
+
+func TestManyOverwritesAreRestripedAtOnce(t *testing.T) {
+	l := newLeader(t)
+	l.patch(1, 20)
+	l.pass(aMinuteLater, 1)
+}
+
+func TestOverwritesAreRestripedBeforeInlineDataIsScarce(t *testing.T) {
+	l := newLeader(t)
+	l.patch(32, 200)
+	l.pass(aMinuteLater, 0)
+	l.pass(aMinuteLater, 0)
+	// Small files take the rest of a quarter of the limit. They stay inline.
+	data := make([]byte, cfs.MaxInline)
+	for i := range fsm.MaxInlineBytes / 4 / len(data) {
+		ino := l.do(cfs.Op{Kind: cfs.OpCreate, Dir: cfs.RootIno, Name: fmt.Sprint("small", i), Attr: cfs.Attr{Mode: cfs.ModeRegular}})
+		l.do(cfs.Op{Kind: cfs.OpWrite, Ino: ino, Extents: []cfs.Extent{{Len: cfs.MaxInline, Kind: cfs.ExtentInline, Inline: data}}})
+	}
+	l.pass(aMinuteLater, 32)
 }
