@@ -22,6 +22,9 @@ type Origin struct {
 	// Mapped marks Deferred data that may have been stored through a mapping. The cluster's status
 	// warns if two clients write such data to one file without locks.
 	Mapped bool
+	// KeepTimeFor is how long after Opened a write that extends a new file may keep the time of its
+	// creation. The front end sets it only if none of its programs could tell.
+	KeepTimeFor time.Duration
 }
 
 // OriginKey is the context key of an *Origin.

@@ -201,3 +201,64 @@ func testWritesAdvanceFutureCtime(t *testing.T) {
 	cl.wantCommitted(t, c, last)
 	must(t, f.Close(ctx))
 }
+
+func TestWriteKeepsTheTimeOfTheCreation(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		cl := newCluster(t, oneDevice)
+		c, other := cl.mount(t, exclusiveLeases), cl.mount(t)
+		for _, tc := range []struct {
+			name  string
+			first func(*client.File)
+			keeps bool
+		}{
+			{"at once", func(*client.File) {}, true},
+			{"too late", func(*client.File) { time.Sleep(time.Second) }, false},
+			{"after a chmod", func(f *client.File) { chmod(t, c, inoOf(f)) }, false},
+			{"after another client's open", func(f *client.File) {
+				g, err := other.Open(t.Context(), inoOf(f), unix.O_RDONLY)
+				must(t, err)
+				must(t, g.Close(t.Context()))
+			}, false},
+		} {
+			f := create(t, c, tc.name)
+			origin := &client.Origin{Opened: time.Now(), KeepTimeFor: time.Second}
+			tc.first(f)
+			_, err := f.Write(context.WithValue(t.Context(), client.OriginKey{}, origin), []byte("x"), 0)
+			must(t, err)
+			a := getAttr(t, c, inoOf(f))
+			if kept := a.MtimeNS == a.BtimeNS; kept != tc.keeps {
+				t.Errorf("%s: kept = %v", tc.name, kept)
+			}
+			cl.wantCommitted(t, c, a)
+			must(t, f.Close(t.Context()))
+		}
+	})
+}
+
+func TestReadBuffered(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		cl := newCluster(t, oneDevice)
+		c, p := cl.mount(t, exclusiveLeases), make([]byte, 10)
+		want := func(what string, f *client.File, off uint64, text string) {
+			t.Helper()
+			if n, _ := f.ReadBuffered(p, off); string(p[:n]) != text {
+				t.Errorf("%s: read %q, want %q", what, p[:n], text)
+			}
+		}
+		f := create(t, c, "f")
+		write(t, f, []byte("abc"), 0)
+		must(t, f.Sync(t.Context()))
+		write(t, f, []byte("def"), 3)
+		want("dirty", f, 4, "ef")
+		want("partly committed", f, 2, "")
+		second := open(t, c, "f", unix.O_RDONLY)
+		want("with a second handle", f, 4, "")
+		must(t, second.Close(t.Context()))
+		must(t, f.Close(t.Context()))
+
+		unleased := create(t, cl.mount(t), "g")
+		write(t, unleased, []byte("abc"), 0)
+		want("without the lease", unleased, 0, "")
+		must(t, unleased.Close(t.Context()))
+	})
+}

@@ -23,7 +23,15 @@ type giving struct {
 	bufs  sync.Pool     // *[maxGiven]byte
 }
 
-// awaitStore waits while an open is filling a file's pages. It fails if ctx ends first.
+// buffer returns a buffer, which the caller puts back into bufs.
+func (g *giving) buffer() *[maxGiven]byte {
+	if buf, ok := g.bufs.Get().(*[maxGiven]byte); ok {
+		return buf
+	}
+	return new([maxGiven]byte)
+}
+
+// awaitStore waits while the daemon is filling a file's pages. It fails if ctx ends first.
 func (k *caches) awaitStore(ctx context.Context, i cfs.Ino) error {
 	// Done starts to watch a request, so it is called only if there is a wait.
 	storing := (*kernelcache.Record).Storing
@@ -53,10 +61,7 @@ func (fs *fileSystem) give(r *request, h *openFile) bool {
 	if !fs.AtHand(h.ino, maxGiven-1) { // after BeginStore, so that any later open waits
 		return false
 	}
-	buf, ok := fs.giving.bufs.Get().(*[maxGiven]byte)
-	if !ok {
-		buf = new([maxGiven]byte)
-	}
+	buf := fs.giving.buffer()
 	defer fs.giving.bufs.Put(buf)
 	k.record(h.ino, (*kernelcache.Record).BeginIO) // As after a READ, a recall then drops the pages.
 	defer k.record(h.ino, (*kernelcache.Record).EndIO)
@@ -64,7 +69,7 @@ func (fs *fileSystem) give(r *request, h *openFile) bool {
 	if err != nil || n == 0 || n == len(buf) { // Another client has changed the file.
 		return false
 	}
-	if err := fs.kernel.Store(h.ino, buf[:n]); err != nil {
+	if err := fs.kernel.Store(h.ino, 0, buf[:n]); err != nil {
 		fs.log.Debug("cannot store prefetched pages in the page cache", "ino", uint64(h.ino), "err", err)
 		return false
 	}

@@ -97,9 +97,11 @@ type file interface {
 	OpenedBy(loss.Writer)
 }
 
-// bufferingFile is a file whose accepted writes can be lost, so it must know who has made them.
+// bufferingFile is a file that keeps accepted writes in memory. They can be lost, so it must know
+// who has made them.
 type bufferingFile interface {
 	WritingFor(loss.Writer) (done func())
+	ReadBuffered(p []byte, off uint64) (read int, size uint64)
 }
 
 var _ bufferingFile = (*client.File)(nil)

@@ -48,11 +48,12 @@ func (h *openFile) pageUse(in *gofuse.WriteIn) pageUse {
 	return writesDirect
 }
 
-// beginWrite records a WRITE of size bytes before the client gets its data.
-func (k *caches) beginWrite(h *openFile, in *gofuse.WriteIn, size int) {
+// beginWrite records a WRITE of size bytes before the client gets its data. It returns
+// client.Origin.KeepTimeFor.
+func (k *caches) beginWrite(r *request, h *openFile, in *gofuse.WriteIn, size int) time.Duration {
 	use := h.pageUse(in)
 	if use != writesCached && use != writesBack {
-		return
+		return 0
 	}
 	n := k.lock(h.ino)
 	defer n.Unlock()
@@ -61,9 +62,11 @@ func (k *caches) beginWrite(h *openFile, in *gofuse.WriteIn, size int) {
 	}
 	if use == writesBack {
 		n.WriteBack()
-	} else {
-		n.BeginCachedWrite(kernelcache.Range{Off: in.Offset, End: in.Offset + uint64(size)})
+		return 0
 	}
+	written := kernelcache.Range{Off: in.Offset, End: in.Offset + uint64(size)}
+	n.BeginCachedWrite(written)
+	return k.keepTimeFor(h, n.WriteNew(written, r.change))
 }
 
 // endWrite reverses beginWrite, when the client has taken some bytes. It drops the pages that may

@@ -19,6 +19,7 @@ type file struct {
 
 	pageIO
 	size
+	newFile
 }
 
 func (f *file) check(ino cfs.Ino) {
@@ -67,6 +68,7 @@ func (n *Record) Open(canStore bool) {
 	// The only handle's open can still drop the pages of a write through this one.
 	f.disturbed = f.disturbed || !f.opening.Settled(n.now)
 	f.handles++
+	f.mtime = notNew
 	if canStore {
 		f.storers++
 	}

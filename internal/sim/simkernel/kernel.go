@@ -52,6 +52,7 @@ type Kernel struct {
 	inodes    map[cfs.Ino]*inode
 	version   uint64 // orders replies and changes of cached attributes
 	threads   map[uint32]*thread
+	requests  map[string]int // by their kind
 	lastTID   uint32
 	unmounted bool
 }
@@ -66,7 +67,7 @@ func New(cfg Config) *Kernel {
 	return &Kernel{
 		cfg: cfg, renaming: newRWLock(), rng: rand.New(rand.NewPCG(cfg.Seed, 0)),
 		inodes:  map[cfs.Ino]*inode{cfs.RootIno: newInode(cfs.RootIno, cfs.Attr{Mode: cfs.ModeDir})},
-		threads: map[uint32]*thread{}, lastTID: pidMax,
+		threads: map[uint32]*thread{}, lastTID: pidMax, requests: map[string]int{},
 	}
 }
 

@@ -33,8 +33,8 @@ func (k *Kernel) Notify(code int32, body []byte) error {
 		case code == notifyStore && len(body) == storeBytes: // The data is unreadable.
 			t.failStore(n, u64(body[8:]), uint64(u32(body[16:])))
 			return syscall.EFAULT
-		case code == notifyStore && u64(body[8:]) == 0:
-			t.store(n, body[storeBytes:][:u32(body[16:])])
+		case code == notifyStore && u64(body[8:])%pageBytes == 0:
+			t.store(n, u64(body[8:]), body[storeBytes:][:u32(body[16:])])
 		default:
 			panic("simkernel: the notification is not modelled")
 		}
@@ -68,19 +68,19 @@ func (t *thread) invalidateEntry(dir *inode, name string, flags uint32) error {
 	return nil
 }
 
-// store fills the first pages of a file.
-func (t *thread) store(n *inode, data []byte) {
-	end := uint64(len(data))
+// store fills pages of a file, from the start of one.
+func (t *thread) store(n *inode, off uint64, data []byte) {
+	end := off + uint64(len(data))
 	t.trace("STORE", n.id, "size", end)
 	if end > n.attr.Size {
 		t.extend(n, end)
 	}
-	for at, size := uint64(0), n.attr.Size; at < end; at += pageBytes {
+	for at, size := off, n.attr.Size; at < end; at += pageBytes {
 		pg := t.grabPage(n, at)
 		if pg.data == nil && (at+pageBytes <= end || end == size) {
 			pg.data = make([]byte, pageBytes)
 		}
-		copy(pg.data, data[at:])
+		copy(pg.data, data[at-off:])
 	}
 }
 

@@ -89,6 +89,13 @@ func (t *thread) async(body func(*thread)) {
 	})
 }
 
+// Requests returns how many requests of a kind, such as "READ", have been sent.
+func (k *Kernel) Requests(op string) int {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.requests[op]
+}
+
 // request calls a handler for an inode, and returns when the thread has the reply. The handler runs
 // without Kernel.mu.
 func (t *thread) request(op string, id cfs.Ino, handler func(gofuse.InHeader) gofuse.Status) error {
@@ -102,6 +109,7 @@ func (t *thread) request(op string, id cfs.Ino, handler func(gofuse.InHeader) go
 		return syscall.ENOTCONN
 	}
 	delay := t.pickDelay(t.cfg.ReplyDelay)
+	t.requests[op]++
 	t.mu.Unlock()
 	time.Sleep(t.cfg.RequestTime)
 	t.trace(op, id)
