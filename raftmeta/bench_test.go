@@ -63,7 +63,7 @@ func BenchmarkCommit(b *testing.B) {
 			b.ReportMetric(float64(after.Utime.Nano()+after.Stime.Nano()-before.Utime.Nano()-before.Stime.Nano())/1e3/float64(b.N), "cpu-us/op")
 			for stage, o := range n.metrics.stages {
 				var m dto.Metric
-				if err := o.(prometheus.Histogram).Write(&m); err != nil {
+				if err := o.exported.(prometheus.Histogram).Write(&m); err != nil {
 					b.Fatal(err)
 				}
 				b.ReportMetric(m.Histogram.GetSampleSum()*1e6/float64(m.Histogram.GetSampleCount()), stage+"-us")

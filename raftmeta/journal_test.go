@@ -280,6 +280,9 @@ func testTop(t *testing.T, voters int, realClock bool) {
 				for _, b := range o.Buckets {
 					sum += b
 				}
+				if len(o.Fine) == 0 {
+					t.Errorf("%s has no fine counts", o.Name)
+				}
 				if to[o.Name] = o.Count; sum != o.Count || realClock && o.TotalNs == 0 {
 					t.Errorf("%v", o)
 				}

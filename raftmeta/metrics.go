@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/internal/top"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/journal"
 	"github.com/claudefs/claudefs/raftmeta/internal/tenants"
@@ -19,6 +20,19 @@ const firstStageBucket = 4
 
 func stageBuckets() []float64 {
 	return prometheus.ExponentialBuckets(1e-6*(1<<firstStageBucket), 2, 18) // 16 us to 2.1 s
+}
+
+// stageTimes counts the durations of a commit stage. The metric's buckets are too wide for the
+// quantiles of top.
+type stageTimes struct {
+	exported prometheus.Observer
+	fine     top.Hist
+}
+
+// Observe counts one duration.
+func (s *stageTimes) Observe(seconds float64) {
+	s.exported.Observe(seconds)
+	s.fine.Observe(time.Duration(seconds * float64(time.Second)))
 }
 
 // stageNames are the stages of a commit, in their order.
@@ -44,7 +58,7 @@ type Metrics struct {
 	slowSyncs     prometheus.Counter
 	diskFree      prometheus.Gauge
 	diskFull      prometheus.Gauge
-	stages        map[string]prometheus.Observer // of stageSeconds, by name
+	stages        map[string]*stageTimes // of stageSeconds, by name
 	journal       *journal.Metrics
 	volumes       *volumes.Metrics
 	leases        prometheus.Gauge // read leases that sessions have
@@ -108,9 +122,9 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		nameIndexBuilds: counter("name_index_builds_total", "Listings of large directories for the case-insensitive index."),
 	}
 	m.journal, m.volumes = journal.NewMetrics(m.leaderLog), volumes.NewMetrics(m.leaderLog)
-	m.stages = map[string]prometheus.Observer{}
+	m.stages = map[string]*stageTimes{}
 	for _, name := range stageNames {
-		m.stages[name] = m.stageSeconds.WithLabelValues(name)
+		m.stages[name] = &stageTimes{exported: m.stageSeconds.WithLabelValues(name)}
 	}
 	if reg != nil {
 		reg.MustRegister(m.steps.collectors()...)

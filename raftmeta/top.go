@@ -3,9 +3,6 @@ package raftmeta
 import (
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	dto "github.com/prometheus/client_model/go"
-
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/top"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -74,11 +71,7 @@ func (n *Node) Top() *wirepb.TopReply {
 		r.Dirs = append(r.Dirs, &wirepb.HotDir{Ino: d.Ino, Ops: d.Ops})
 	}
 	for _, name := range stageNames {
-		if f, err := figures(n.metrics.stages[name]); err != nil {
-			n.log.Warn("cannot read the histogram of a commit stage", "stage", name, "err", err)
-		} else {
-			r.Stages = appendStats(r.Stages, name, f)
-		}
+		r.Stages = appendStats(r.Stages, name, n.metrics.stages[name].fine.Read())
 	}
 	return r
 }
@@ -88,25 +81,5 @@ func appendStats(to []*wirepb.OpStats, name string, f top.Figures) []*wirepb.OpS
 	if f.Count == 0 {
 		return to
 	}
-	return append(to, &wirepb.OpStats{Name: name, Count: f.Count, TotalNs: f.TotalNS, Buckets: f.Buckets})
-}
-
-// figures are those of a histogram with stageBuckets.
-func figures(o prometheus.Observer) (top.Figures, error) {
-	var m dto.Metric
-	h, ok := o.(prometheus.Histogram)
-	if !ok {
-		return top.Figures{}, cfs.Errorf("top", cfs.Unsupported, "%T is not a histogram", o)
-	}
-	if err := h.Write(&m); err != nil {
-		return top.Figures{}, cfs.E("top", cfs.Unsupported, err)
-	}
-	f := top.Figures{Count: m.Histogram.GetSampleCount(), TotalNS: uint64(m.Histogram.GetSampleSum() * 1e9), Buckets: make([]uint64, firstStageBucket, top.Buckets)}
-	below := uint64(0)
-	for _, b := range m.Histogram.Bucket {
-		f.Buckets = append(f.Buckets, b.GetCumulativeCount()-below)
-		below = b.GetCumulativeCount()
-	}
-	f.Buckets = append(f.Buckets, f.Count-below)
-	return f, nil
+	return append(to, &wirepb.OpStats{Name: name, Count: f.Count, TotalNs: f.TotalNS, Buckets: f.Buckets, Fine: f.Fine})
 }
