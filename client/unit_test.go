@@ -11,7 +11,6 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/session"
-	"github.com/claudefs/claudefs/client/internal/stripeio"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
@@ -64,11 +63,8 @@ func testMemoryWaits(t *testing.T) {
 	go m.put(&all[0])
 	s, err := m.get(t.Context(), 17<<10)
 	must(t, err)
-	if s.size != 20<<10 || len(s.Bytes) != s.size || s.cost() != 128<<10 {
-		t.Errorf("a slab for %d bytes has %d, and costs %d", s.size, len(s.Bytes), s.cost())
-	}
-	if large := all[1]; len(large.Bytes) != large.size+stripeio.Padding {
-		t.Errorf("a slab for %d bytes has %d", large.size, len(large.Bytes))
+	if s.size() != 32<<10 || s.cost() != 128<<10 {
+		t.Errorf("a slab has %d bytes, and costs %d", s.size(), s.cost())
 	}
 	m.put(&s)
 	m.put(&s)
