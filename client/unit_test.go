@@ -63,7 +63,7 @@ func testMemoryWaits(t *testing.T) {
 	go m.put(&all[0])
 	s, err := m.get(t.Context(), 17<<10)
 	must(t, err)
-	if s.size() != 32<<10 || s.cost() != 128<<10 {
+	if s.size() != 20<<10 || s.cost() != 128<<10 {
 		t.Errorf("a slab has %d bytes, and costs %d", s.size(), s.cost())
 	}
 	m.put(&s)

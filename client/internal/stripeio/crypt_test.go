@@ -54,7 +54,7 @@ func TestEncryptedReads(t *testing.T) {
 func TestStripesShareNoKeyStream(t *testing.T) {
 	f := newFixture(t, encrypted(Config{}))
 	const n = 100_001
-	buf := bytes.Repeat([]byte("x"), n+Padding)
+	buf := bytes.Repeat([]byte("x"), n)
 	seen := map[string]bool{}
 	for range 2 {
 		x, _, err := f.Put(t.Context(), f, buf, n)

@@ -71,7 +71,7 @@ func newFixtureOf(t *testing.T, cfg Config, g cfs.Geometry, stripeSize int) *fix
 		}
 	})
 	f.SetHedgeDelay(time.Hour)
-	buf := make([]byte, stripeSize+Padding)
+	buf := make([]byte, stripeSize)
 	rand.NewChaCha8([32]byte{}).Read(buf)
 	f.data = bytes.Clone(buf[:stripeSize])
 	f.extent, _, err = f.Put(t.Context(), f, buf, stripeSize)

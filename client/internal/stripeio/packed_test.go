@@ -30,7 +30,7 @@ func newPackedFixture(t *testing.T, count, size, writers int) *packedFixture {
 	f := &packedFixture{fixture: newFixture(t, encrypted(Config{CacheBytes: 1, NoHedge: true}))}
 	f.content = make([]byte, count*size)
 	rand.NewChaCha8([32]byte{1}).Read(f.content)
-	buf := make([]byte, stripeSize+Padding)
+	buf := make([]byte, stripeSize)
 	for w := range writers {
 		var offsets []int
 		for i := w; i < count; i += writers {
