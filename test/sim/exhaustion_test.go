@@ -25,6 +25,9 @@ const (
 	// mostCopies is the most bytes of shards that one byte of a write can need.
 	mostCopies = 3
 	leaderPoll = 50 * time.Millisecond
+	// measurementAge is how much older than a request the measurement may be by which the leader
+	// refuses it.
+	measurementAge = 5 * time.Millisecond
 	// refusalShown is how long status warns of a refused write.
 	refusalShown = 10 * time.Minute
 )
@@ -123,6 +126,25 @@ type spaceAudit struct {
 	calls []*auditedCall // in progress
 	// reported is when the leader's status last had a reason for ENOSPC.
 	reported time.Time
+	recent   []roomSample // of the last measurementAge
+}
+
+// roomSample is the room on the devices at one moment.
+type roomSample struct {
+	at      time.Time
+	devices uint64
+}
+
+// recentRoom adds a sample, and returns the least room that a refusal may now be based on.
+func (a *spaceAudit) recentRoom(devices uint64) uint64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.recent = slices.DeleteFunc(a.recent, func(s roomSample) bool { return time.Since(s.at) > measurementAge })
+	a.recent = append(a.recent, roomSample{time.Now(), devices})
+	for _, s := range a.recent {
+		devices = min(devices, s.devices)
+	}
+	return devices
 }
 
 // startSpaceAudit returns nil if the plan exhausts nothing.
@@ -194,13 +216,14 @@ func (a *spaceAudit) sample(calls ...*auditedCall) {
 		if slices.ContainsFunc(room.m.Devices, func(d cfs.Device) bool { return d.Full }) {
 			a.noteReport()
 		}
+		devices := a.recentRoom(room.devices)
 		for _, c := range calls {
 			quota, err := room.quotaFor(r, c.demand)
 			if err != nil {
 				return err
 			}
 			a.mu.Lock()
-			c.devices = min(c.devices, room.devices)
+			c.devices = min(c.devices, devices)
 			c.quota = cfs.Room{Bytes: min(c.quota.Bytes, quota.Bytes), Inodes: min(c.quota.Inodes, quota.Inodes)}
 			a.mu.Unlock()
 		}
