@@ -49,6 +49,7 @@ type inode struct {
 	acquiring bool // a command asks for its exclusive lease
 	gone      bool // this client has removed its last name
 	truncated bool // since the last close
+	disclosed bool // another client may have seen the attributes that it had under an exclusive lease
 	// contentAtRisk is set if a loss of the dirty state would affect the content, and not just
 	// attributes. It may be set late, when the data is dropped.
 	contentAtRisk bool

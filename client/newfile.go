@@ -31,9 +31,8 @@ func (n *inode) writeTimeLocked(at *spot) int64 {
 	if at.from.MtimeNS != 0 {
 		return at.from.MtimeNS
 	}
-	if keep := at.from.KeepTimeFor; keep > 0 && time.Since(at.from.Opened) < keep {
-		// Another client cannot have seen the time without a recall. And since the write extends the
-		// file, even a snapshot's two versions differ in their size.
+	if keep := at.from.KeepTimeFor; keep > 0 && !n.disclosed && time.Since(at.from.Opened) < keep {
+		// Since the write extends the file, even a snapshot's two versions differ in their size.
 		a := n.overlayLocked()
 		isAsCreated := a.MtimeNS == a.BtimeNS && a.CtimeNS == a.BtimeNS
 		if isAsCreated && at.off >= a.Size && n.rightsLocked().Has(coherence.OwnContent) {

@@ -110,7 +110,7 @@ func (c *Client) serveReport(epoch uint64, i cfs.Ino, ack *wirepb.Ack, returnIdl
 		c.wg.Go(func() { c.reportFor(epoch, i, ack) })
 		return
 	}
-	a, ok := c.inodes.exclusiveAttr(i)
+	a, ok := c.inodes.reportAttr(i)
 	if !ok { // the grant has not arrived yet, or the lease is being returned
 		c.returnLeaseFor(epoch, i, ack)
 		return
@@ -136,7 +136,7 @@ func (c *Client) reportFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
 	if session.RetryWhileFull(func() error { return c.queue.Await(c.ctx, i) }) != nil {
 		return
 	}
-	a, ok := c.inodes.exclusiveAttr(i)
+	a, ok := c.inodes.reportAttr(i)
 	if !ok {
 		c.returnLeaseFor(epoch, i, ack)
 		return

@@ -213,7 +213,13 @@ func TestWriteKeepsTheTimeOfTheCreation(t *testing.T) {
 		}{
 			{"at once", func(*client.File) {}, true},
 			{"too late", func(*client.File) { time.Sleep(time.Second) }, false},
+			{"over older bytes", func(f *client.File) {
+				origin := &client.Origin{Opened: time.Now(), KeepTimeFor: time.Second}
+				_, err := f.Write(context.WithValue(t.Context(), client.OriginKey{}, origin), []byte("x"), 0)
+				must(t, err)
+			}, false},
 			{"after a chmod", func(f *client.File) { chmod(t, c, inoOf(f)) }, false},
+			{"after another client's stat", func(f *client.File) { getAttr(t, other, inoOf(f)) }, false},
 			{"after another client's open", func(f *client.File) {
 				g, err := other.Open(t.Context(), inoOf(f), unix.O_RDONLY)
 				must(t, err)
@@ -222,6 +228,7 @@ func TestWriteKeepsTheTimeOfTheCreation(t *testing.T) {
 		} {
 			f := create(t, c, tc.name)
 			origin := &client.Origin{Opened: time.Now(), KeepTimeFor: time.Second}
+			must(t, f.Sync(t.Context())) // Other clients can find it.
 			tc.first(f)
 			_, err := f.Write(context.WithValue(t.Context(), client.OriginKey{}, origin), []byte("x"), 0)
 			must(t, err)
@@ -251,6 +258,7 @@ func TestReadBuffered(t *testing.T) {
 		write(t, f, []byte("def"), 3)
 		want("dirty", f, 4, "ef")
 		want("partly committed", f, 2, "")
+		want("beyond the end", f, 7, "")
 		second := open(t, c, "f", unix.O_RDONLY)
 		want("with a second handle", f, 4, "")
 		must(t, second.Close(t.Context()))
