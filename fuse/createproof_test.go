@@ -84,8 +84,8 @@ func TestProbesAreBounded(t *testing.T) {
 				wg.Go(func() { fs.caches.awaitSettled(sendCreate(&request{fs: fs, op: opCreate}, cfs.Ino(10+i))) })
 			}
 			wg.Wait()
-			if probes.Load() != want {
-				t.Errorf("%d probes for %d files, want %d", probes.Load(), files, want)
+			if slots := len(fs.caches.creates.probes); probes.Load() != want || slots != int(want) {
+				t.Errorf("%d probes in %d slots for %d files, want %d", probes.Load(), slots, files, want)
 			}
 		})
 	}

@@ -110,6 +110,7 @@ func TestWriteThatCanBeToldApartChangesTheMtime(t *testing.T) {
 	simulate(t, quickMounts(), func(r *run) {
 		m, other := r.sites[0].newMount(), r.sites[0].newMount()
 		ctx := within(time.Hour)
+		r.must(m.writeAndClose(ctx, cfs.RootIno, "older", nil))
 		for i, tc := range []struct {
 			name    string
 			between func(*newWriter)
@@ -122,6 +123,9 @@ func TestWriteThatCanBeToldApartChangesTheMtime(t *testing.T) {
 				r.must(m.withFile(ctx, w.dir, w.name, os.O_WRONLY, func(openFile) error { return nil }))
 			}, false},
 			{"a change of another file", func(w *newWriter) { r.succeeds(m.Mkdir(ctx, root, w.dir, "sub", 0o755)) }, false},
+			{"a truncating open of another file", func(*newWriter) {
+				r.must(m.withFile(ctx, cfs.RootIno, "older", os.O_WRONLY|os.O_TRUNC, func(openFile) error { return nil }))
+			}, false},
 			{"another mount's stat", func(w *newWriter) { w.stat(other) }, false},
 			{"an overwrite", func(w *newWriter) { r.succeeds(w.file.WriteAt(ctx, w.data[:1], 0)) }, false},
 		} {

@@ -160,6 +160,15 @@ func TestBufferLargerThanARegion(t *testing.T) {
 	}
 }
 
+func TestEmptyBufferTakesNoRegion(t *testing.T) {
+	p := new(Pool)
+	b := p.Get(0)
+	b.Free()
+	if len(p.regions) > 0 {
+		t.Errorf("%d regions", len(p.regions))
+	}
+}
+
 func TestFreedBufferIsPoisoned(t *testing.T) {
 	b := use(new(Pool), 1, 1)
 	kept := b
