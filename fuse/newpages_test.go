@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 	"github.com/claudefs/claudefs/internal/loss"
 )
@@ -41,7 +42,7 @@ func TestCompletePages(t *testing.T) {
 
 		k, buffered := s.fs.caches, 0
 		for _, h := range s.fs.files.all {
-			s.fs.completePages(&openFile{ino: h.ino, fresh: h.fresh, mode: h.mode, file: dirtyFile{data: data, onRead: func() {
+			s.fs.completePages(&openFile{ino: h.ino, fresh: true, mode: kernel.IOCached, file: dirtyFile{data: data, onRead: func() {
 				buffered++
 				if !k.holds(h.ino, hasPendingIO) || !k.holds(h.ino, (*kernelcache.Record).Storing) {
 					t.Error("a recall or an open could overtake the store")
