@@ -19,17 +19,20 @@ const (
 // Pool is safe for concurrent use.
 type Pool struct {
 	// onHeap makes Get allocate from the Go heap.
-	onHeap bool
+	onHeap   bool
+	populate func([]byte) time.Duration
 
 	mu      sync.Mutex
 	regions []*region
 	free    freeList
 	inUse   int // bytes
+	// smallPages is set while huge pages are too slow to get.
+	smallPages bool
 }
 
 // New returns an empty pool. The garbage collector unmaps its memory.
 func New() *Pool {
-	return &Pool{onHeap: invariants.Race} // The race detector does not see other memory.
+	return &Pool{onHeap: invariants.Race, populate: populate} // The race detector does not see other memory.
 }
 
 // Buffer is memory of a pool. The zero value has none.
@@ -47,20 +50,32 @@ func (p *Pool) Get(n int) Buffer {
 		return Buffer{Bytes: make([]byte, n)}
 	}
 	size := (n + cfs.BlockSize - 1) &^ (cfs.BlockSize - 1)
+	s, fresh, r := p.take(size)
+	if r == nil {
+		// The heap may have room where the kernel refuses another mapping.
+		return Buffer{Bytes: make([]byte, n)}
+	}
+	if fresh != 0 {
+		p.faultIn(r, fresh)
+	}
+	return Buffer{r.memory[s.addr%regionStride:][:n:n], p, s}
+}
+
+// take returns a span, those of its pages that were not resident, and its region. The region is nil
+// if there is no memory.
+func (p *Pool) take(size int) (span, pageSet, *region) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s, ok := p.free.take(size)
 	if !ok {
-		if err := p.growLocked(); err != nil {
-			// The heap may have room where the kernel refuses another mapping.
-			return Buffer{Bytes: make([]byte, n)}
+		if p.growLocked() != nil {
+			return span{}, 0, nil
 		}
 		s, _ = p.free.take(size)
 	}
 	r, off := p.locateLocked(s)
-	r.account(off, size, +1)
 	p.inUse += size
-	return Buffer{r.memory[off : off+n : off+n], p, s}
+	return s, r.account(off, size, +1), r
 }
 
 // Free returns the buffer to its pool, and leaves b without memory. Nothing may use its bytes
@@ -97,6 +112,7 @@ func (p *Pool) growLocked() error {
 	if err != nil {
 		return err
 	}
+	r.advise(p.smallPages)
 	// Each Buffer refers to the pool, so none is left when this runs.
 	runtime.AddCleanup(p, unmap, mapping)
 	p.free.add(span{len(p.regions) * regionStride, regionBytes})
@@ -115,11 +131,17 @@ func (p *Pool) trim(now time.Time, idle time.Duration) {
 	p.mu.Lock()
 	regions := p.regions
 	p.mu.Unlock()
+	wasBusy := false
 	for _, r := range regions {
 		// Get waits for one region at most.
 		p.mu.Lock()
-		r.trim(now, idle)
+		wasBusy = r.trim(now, idle) || wasBusy
 		p.mu.Unlock()
+	}
+	if !wasBusy {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.setSmallPagesLocked(false)
 	}
 }
 

@@ -2,10 +2,12 @@ package bufpool
 
 import (
 	"bytes"
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -13,6 +15,9 @@ import (
 
 	"github.com/claudefs/claudefs/internal/invariants"
 )
+
+// newMapped returns a pool that maps its memory, also under the race detector.
+func newMapped() *Pool { return &Pool{populate: populate} }
 
 // residentBytes asks the kernel how much memory the pool's regions have.
 func residentBytes(t *testing.T, p *Pool) (total int) {
@@ -58,7 +63,7 @@ func checkMarks(t *testing.T, b Buffer) {
 }
 
 func TestBuffersKeepTheirBytes(t *testing.T) {
-	p, rng := new(Pool), rand.New(rand.NewPCG(1, 2))
+	p, rng := newMapped(), rand.New(rand.NewPCG(1, 2))
 	var live []Buffer
 	for step := range 4000 {
 		switch {
@@ -96,7 +101,7 @@ func TestMemoryIsReusedAcrossSizes(t *testing.T) {
 			}
 			t.Cleanup(func() { _ = unix.Prctl(unix.PR_SET_THP_DISABLE, 0, 0, 0, 0) })
 		}
-		p := new(Pool)
+		p := newMapped()
 		var queue []Buffer
 		for _, size := range []int{4 << 10, 4<<20 + 20<<10, 47_000, 1<<20 + 20<<10, 16 << 10, 2 << 20} {
 			for range 2 * window / size {
@@ -114,7 +119,7 @@ func TestMemoryIsReusedAcrossSizes(t *testing.T) {
 }
 
 func TestIdleMemoryIsReturned(t *testing.T) {
-	p, start := new(Pool), time.Now()
+	p, start := newMapped(), time.Now()
 	kept, burst := use(p, 4096, 1), use(p, 20<<20, 2)
 	burst.Free()
 	p.Trim(start)
@@ -136,7 +141,7 @@ func TestIdleMemoryIsReturned(t *testing.T) {
 }
 
 func TestSmallUserHasNoHugePage(t *testing.T) {
-	p := new(Pool)
+	p := newMapped()
 	use(p, 100, 1)
 	if got := residentBytes(t, p); got != os.Getpagesize() {
 		t.Errorf("%d bytes are resident", got)
@@ -144,14 +149,14 @@ func TestSmallUserHasNoHugePage(t *testing.T) {
 }
 
 func TestGetDoesNotAllocate(t *testing.T) {
-	p := new(Pool)
+	p := newMapped()
 	if n := testing.AllocsPerRun(100, func() { b := p.Get(4096); b.Free() }); n > 0 && !invariants.Race {
 		t.Errorf("%v allocations", n)
 	}
 }
 
 func TestBufferLargerThanARegion(t *testing.T) {
-	p := new(Pool)
+	p := newMapped()
 	b := use(p, regionBytes+1, 1)
 	checkMarks(t, b)
 	b.Free()
@@ -161,7 +166,7 @@ func TestBufferLargerThanARegion(t *testing.T) {
 }
 
 func TestEmptyBufferTakesNoRegion(t *testing.T) {
-	p := new(Pool)
+	p := newMapped()
 	b := p.Get(0)
 	b.Free()
 	if len(p.regions) > 0 {
@@ -170,7 +175,7 @@ func TestEmptyBufferTakesNoRegion(t *testing.T) {
 }
 
 func TestFreedBufferIsPoisoned(t *testing.T) {
-	b := use(new(Pool), 1, 1)
+	b := use(newMapped(), 1, 1)
 	kept := b
 	b.Free()
 	if isPoisoned := bytes.Equal(kept.Bytes, []byte{poison}); isPoisoned != invariants.Enabled {
@@ -182,4 +187,54 @@ func TestFreedBufferIsPoisoned(t *testing.T) {
 		}
 	}()
 	kept.Free()
+}
+
+// hasHugeHint reports whether the kernel was asked for huge pages at the end of the last region.
+func hasHugeHint(t *testing.T, p *Pool) bool {
+	t.Helper()
+	smaps, err := os.ReadFile("/proc/self/smaps")
+	if err != nil {
+		t.Fatal(err)
+	}
+	address, within := uint64(reflect.ValueOf(p.regions[len(p.regions)-1].page(15)).Pointer()), false
+	for line := range strings.Lines(string(smaps)) {
+		var from, to uint64
+		if _, err := fmt.Sscanf(line, "%x-%x ", &from, &to); err == nil {
+			within = from <= address && address < to
+		} else if within && strings.HasPrefix(line, "VmFlags:") {
+			return strings.Contains(line, " hg")
+		}
+	}
+	t.Fatal("the region is not mapped")
+	return false
+}
+
+func TestSlowHugePageEndsTheirUseUntilThePoolIsIdle(t *testing.T) {
+	if _, err := os.Stat("/sys/kernel/mm/transparent_hugepage"); err != nil {
+		t.Skip("the kernel has no huge pages")
+	}
+	took, faults := slowFault/10, 0
+	p := &Pool{populate: func([]byte) time.Duration { faults++; return took }}
+	want := func(when string, huge bool, wantFaults int) {
+		t.Helper()
+		if got := hasHugeHint(t, p); got != huge || faults != wantFaults {
+			t.Errorf("%s: huge pages %v after %d faults, want %v after %d", when, got, faults, huge, wantFaults)
+		}
+	}
+	first := p.Get(3*pageBytes + 1)
+	first.Free()
+	first = p.Get(4 * pageBytes)
+	want("while they are quick", true, 3)
+	took = 2 * slowFault
+	second := p.Get(pageBytes)
+	want("after a slow one", false, 4)
+	third := p.Get(regionBytes)
+	want("in a new region", false, 20)
+	second.Free()
+	third.Free()
+	p.Release()
+	want("while buffers are in use", false, 20)
+	first.Free()
+	p.Release()
+	want("when idle", true, 20)
 }

@@ -17,8 +17,9 @@ const (
 
 // region is one mapping. Pool.mu guards its pages.
 type region struct {
-	memory []byte // aligned to pageBytes
-	pages  [regionBytes / pageBytes]page
+	memory  []byte // aligned to pageBytes
+	isFirst bool   // of its pool
+	pages   [regionBytes / pageBytes]page
 }
 
 // page is the state of pageBytes of a region.
@@ -28,6 +29,11 @@ type page struct {
 	idleSince time.Time // when trim first found it unused, or zero
 }
 
+// pageSet has a bit for each page of a region.
+type pageSet uint16
+
+func (s pageSet) has(i int) bool { return s&(1<<i) != 0 }
+
 // mapRegion returns a new region, and the mapping that contains it.
 func mapRegion(isFirst bool) (r *region, mapping []byte, err error) {
 	// Linux before 6.7 does not align mappings to huge pages.
@@ -36,41 +42,59 @@ func mapRegion(isFirst bool) (r *region, mapping []byte, err error) {
 		return nil, nil, err
 	}
 	skip := int(-reflect.ValueOf(mapping).Pointer() % pageBytes)
-	r = &region{memory: mapping[skip : skip+regionBytes]}
+	return &region{memory: mapping[skip : skip+regionBytes], isFirst: isFirst}, mapping, nil
+}
 
-	// Both are hints, which a kernel without huge pages rejects.
-	_ = unix.Madvise(r.memory, unix.MADV_HUGEPAGE)
-	if isFirst {
-		// A client that moves little data must neither hold a huge page, nor wait for one.
-		_ = unix.Madvise(r.memory[:pageBytes], unix.MADV_NOHUGEPAGE)
+func (r *region) page(i int) []byte { return r.memory[i*pageBytes:][:pageBytes] }
+
+// mayBeHuge is false for a pool's first page, which becomes resident only as far as it is used. A
+// client that moves little data must neither hold a huge page, nor wait for one.
+func (r *region) mayBeHuge(i int) bool { return i > 0 || !r.isFirst }
+
+// advise tells the kernel which pages to use. One without huge pages rejects that, which is fine.
+func (r *region) advise(smallPages bool) {
+	_ = unix.Madvise(r.memory, unix.MADV_NOHUGEPAGE)
+	switch {
+	case smallPages:
+	case r.mayBeHuge(0):
+		_ = unix.Madvise(r.memory, unix.MADV_HUGEPAGE)
+	default:
+		_ = unix.Madvise(r.memory[pageBytes:], unix.MADV_HUGEPAGE)
 	}
-	return r, mapping, nil
 }
 
 // unmap frees a result of mapRegion, which cannot fail.
 func unmap(mapping []byte) { _ = unix.Munmap(mapping) }
 
-// account adds buffers to the pages of a range.
-func (r *region) account(off, size, buffers int) {
+// account adds buffers to the pages of a range, and returns those that were not resident.
+func (r *region) account(off, size, buffers int) (fresh pageSet) {
 	for i := off / pageBytes; i <= (off+size-1)/pageBytes; i++ {
+		if !r.pages[i].resident {
+			fresh |= 1 << i
+		}
 		r.pages[i] = page{buffers: r.pages[i].buffers + buffers, resident: true}
 	}
+	return fresh
 }
 
-// trim returns the pages that have been unused for the given time.
-func (r *region) trim(now time.Time, idle time.Duration) {
+// trim returns the pages that have been unused for the given time. It reports whether any that may
+// be huge are left.
+func (r *region) trim(now time.Time, idle time.Duration) (left bool) {
 	for i := range r.pages {
 		p := &r.pages[i]
-		if !p.resident || p.buffers > 0 {
-			continue
-		}
-		if p.idleSince.IsZero() {
+		isUnused := p.resident && p.buffers == 0
+		if isUnused && p.idleSince.IsZero() {
 			p.idleSince = now
 		}
-		if idle == 0 || now.Sub(p.idleSince) >= idle {
+		isDue := idle == 0 || now.Sub(p.idleSince) >= idle
+		if isUnused && isDue {
 			// This fails only for locked memory, which then stays with the pool.
-			_ = unix.Madvise(r.memory[i*pageBytes:][:pageBytes], unix.MADV_DONTNEED)
+			_ = unix.Madvise(r.page(i), unix.MADV_DONTNEED)
 			*p = page{}
 		}
+		if p.resident && r.mayBeHuge(i) {
+			left = true
+		}
 	}
+	return left
 }
