@@ -32,7 +32,8 @@ type Pool struct {
 
 // New returns an empty pool. The garbage collector unmaps its memory.
 func New() *Pool {
-	return &Pool{onHeap: invariants.Race, populate: populate} // The race detector does not see other memory.
+	// The race detector sees only memory on the Go heap.
+	return &Pool{onHeap: invariants.Race, populate: populate}
 }
 
 // Buffer is memory of a pool. The zero value has none.
