@@ -210,9 +210,15 @@ func checkSharedDirectory(t *testing.T, a, b *cluster.Mount) {
 func checkSecondEpoch(t *testing.T, c *cluster.Cluster, a, b *cluster.Mount) {
 	const size = 110_000
 	must(t, os.Mkdir(a.Point+"/epochs", 0o755))
-	written, read := posixcheck.DirFD(t, a.Point+"/epochs"), posixcheck.DirFD(t, b.Point+"/epochs")
 	for i := range jobSteps {
-		must(t, errors.Join(writeSample(written, i, size), readSample(read, i, size)))
+		must(t, os.WriteFile(a.Point+"/epochs/"+strconv.Itoa(i), posixcheck.Content(uint64(i), size), 0o644))
+	}
+	// close does not wait for RELEASE. A reader that overtakes it sees a file that is still open for
+	// writing, and does not keep its pages.
+	harness.Remount(t, a)
+	read := posixcheck.DirFD(t, b.Point+"/epochs")
+	for i := range jobSteps {
+		readAndPin(t, read, i, size)
 	}
 	other := harness.Mount(t, c, "other")
 	harness.Shell(t, other.Point, "cat epochs/* >/dev/null")
@@ -222,4 +228,22 @@ func checkSecondEpoch(t *testing.T, c *cluster.Cluster, a, b *cluster.Mount) {
 	}
 	limits := requests{"lookup": 1, "getattr": 1, "open": 1, "flush": 1}
 	wantRequests(t, "second epoch", b, 0, limits, func(i int) error { return readSample(read, i, size) })
+}
+
+// readAndPin reads a file, and keeps its cached pages until the test ends, because some machines
+// reclaim them although memory is free. A pipe refers to the pages without keeping the file open,
+// and an invalidation still removes them from the cache.
+func readAndPin(t *testing.T, dir, i, size int) {
+	r, w, err := os.Pipe()
+	must(t, err)
+	t.Cleanup(func() { must(t, errors.Join(r.Close(), w.Close())) })
+	_, err = unix.FcntlInt(w.Fd(), unix.F_SETPIPE_SZ, size)
+	must(t, err)
+	must(t, withSample(dir, i, unix.O_RDONLY, func(fd int) error {
+		n, err := unix.Splice(fd, nil, int(w.Fd()), nil, size, 0)
+		if err == nil && n != int64(size) {
+			err = fmt.Errorf("spliced %d of %d bytes of file %d", n, size, i)
+		}
+		return err
+	}))
 }
