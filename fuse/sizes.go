@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 )
 
@@ -46,9 +47,20 @@ func (s *sizer) getAttr(r *request, ino cfs.Ino, use kernelcache.SizeUse) (cfs.A
 	return a, nil
 }
 
-// versionOf returns the version of the content that has these attributes.
+// versionOf returns the version of a file's content. It is not older than the attributes.
 func (fs *fileSystem) versionOf(a *cfs.Attr) kernelcache.Version {
-	return kernelcache.Version{Gen: a.ContentVersion(), Mark: fs.mark(a.Ino)}
+	leased, lease := fs.LeasedAttr(a.Ino)
+	return pageVersion(a, &leased, lease)
+}
+
+// pageVersion returns the version of the leased attributes, or without a lease that of a.
+func pageVersion(a, leased *cfs.Attr, lease client.Lease) kernelcache.Version {
+	if lease.Mark == 0 {
+		return kernelcache.Version{Gen: a.ContentVersion()}
+	}
+	// Another mount may have written between the read of a and the grant of the lease. With the
+	// generation of a, the lease's mark would make pages from before that write look current.
+	return kernelcache.Version{Gen: leased.ContentVersion(), Mark: lease.Mark}
 }
 
 // mayLag reports whether an inode is an open file whose size another mount may have changed.
