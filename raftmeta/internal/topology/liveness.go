@@ -143,11 +143,14 @@ func (l *liveness) stateAfterSilence(id cfs.NodeID, current cfs.State) cfs.State
 	return current
 }
 
-// hasSpace reports whether the devices together have enough free space to go on without those that
-// are exhausted.
+// hasSpace reports whether the devices of the live nodes together have enough free space to go on
+// without those that are exhausted. A silent node's space cannot stand in for theirs.
 func (l *liveness) hasSpace() bool {
 	var free, capacity uint64
-	for _, hb := range l.heartbeats {
+	for id, hb := range l.heartbeats {
+		if l.alive(id) == nil {
+			continue
+		}
 		for _, v := range hb.devices {
 			free, capacity = free+v.Capacity-min(v.Used, v.Capacity), capacity+v.Capacity
 		}

@@ -104,3 +104,23 @@ func TestFailureDomainWaitsForItsLevel(t *testing.T) {
 		}
 	}
 }
+
+// A device that is left out takes no writes until it has a sixteenth free. That is worth it only if
+// live devices have the space to go on without it.
+func TestSilentNodesSpaceLeavesNoDeviceOut(t *testing.T) {
+	const timeout, capacity = time.Minute, 1 << 30
+	for silence, wantFull := range map[time.Duration]bool{0: true, 2 * timeout: false} {
+		s, m := New(nil, nil, Config{NodeTimeout: timeout}), &cfs.Map{}
+		add := func(id cfs.NodeID, used uint64, silence time.Duration) {
+			node := cfs.Node{ID: id, State: cfs.StateUp}
+			device := cfs.Device{ID: cfs.MakeDeviceID(id, 0), State: cfs.StateUp, Capacity: capacity, Used: used}
+			s.heartbeats[id] = &heartbeat{received: time.Now().Add(-silence), node: node, devices: []cfs.Device{device}}
+			m.Nodes, m.Devices = append(m.Nodes, node), append(m.Devices, device)
+		}
+		add(1, capacity-capacity/256, 0)
+		add(2, 0, silence)
+		if full := slices.ContainsFunc(s.mapChanges(m), func(op cfs.Op) bool { return op.Device.Full }); full != wantFull {
+			t.Errorf("the empty node is silent for %v: the other device is left out: %t, want %t", silence, full, wantFull)
+		}
+	}
+}
