@@ -3,6 +3,7 @@ package wire
 import (
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -11,7 +12,8 @@ import (
 
 // A pool has a lane for each address of a server that has several. Two rules choose among them:
 //
-//   - Shards take the named network on which they are expected to finish first (lanerate.go).
+//   - Shards take the named network on which they are expected to finish first (lanerate.go). Among
+//     equals, they take the one that carries the fewest bytes to and from all servers.
 //   - Everything else takes the first lane that is up, beginning with the main address. So do
 //     shards if no named network works.
 //
@@ -33,6 +35,8 @@ type lane struct {
 	path  Path // zero for the main address and for the name
 	conns *poolAddr
 	set   *laneSet
+	// networkLoad is the load of all the pool's lanes in this network. It is nil without a path.
+	networkLoad *atomic.Int64
 
 	rate   laneRate
 	state  laneState
@@ -129,7 +133,11 @@ func (s *laneSet) firstToFinish(bytes int64) (best *lane) {
 			continue
 		}
 		switch finish := l.finishTime(bytes, lowestCost); {
-		case best == nil, l.state > best.state, l.state == best.state && finish < earliest:
+		case best == nil, l.state > best.state:
+			best, earliest = l, finish
+		case l.state < best.state, finish > earliest:
+		case finish < earliest, l.networkLoad.Load() < best.networkLoad.Load():
+			// The shards of one stripe go to different servers, but share this machine's links.
 			best, earliest = l, finish
 		}
 	}
@@ -220,6 +228,9 @@ func (p *Pool) setRouteLocked(addr string, r *Route) {
 // newLaneLocked returns nil if the pool has its limit of lanes.
 func (p *Pool) newLaneLocked(s *laneSet, addr string, path Path) *lane {
 	l := &lane{key: s.main().key + " at " + addr, addr: addr, path: path, set: s}
+	if l.isNetwork() {
+		l.networkLoad = p.networkLoadLocked(path.Network)
+	}
 	if l.conns = p.addrs[l.key]; l.conns == nil {
 		if p.laneCount >= maxPoolAddrs*(MaxNetworks+1) {
 			return nil
@@ -232,6 +243,16 @@ func (p *Pool) newLaneLocked(s *laneSet, addr string, path Path) *lane {
 	}
 	l.conns.lane = l
 	return l
+}
+
+// networkLoadLocked returns the counter that the lanes in a network share.
+func (p *Pool) networkLoadLocked(network netip.Prefix) *atomic.Int64 {
+	for _, a := range p.addrs {
+		if a.lane != nil && a.lane.path.Network == network {
+			return a.lane.networkLoad
+		}
+	}
+	return new(atomic.Int64)
 }
 
 // laneForLocked returns the key and the connections that a call to a main address uses.

@@ -131,3 +131,41 @@ func TestPoolLearnsChangedPath(t *testing.T) {
 		}
 	})
 }
+
+// A reader that waits for one stripe at a time has one call to each server. If each server's
+// networks only took turns, all of these calls could take the same link.
+func TestShardsOfOneStripeShareTheNetworks(t *testing.T) {
+	testkit.Bubble(t, func(t *testing.T) {
+		const shardBytes = 1 << 20
+		net := simnet.New(1)
+		p := NewPool(DialConfig{Network: net.Host("127.1.0.9")}, 1)
+		defer p.Close()
+		var addrs []string
+		for i, ip := range []string{"127.1.0.1", "127.1.0.2", "127.1.0.3", "127.1.0.4"} {
+			route := &Route{Node: cfs.NodeID(i + 1), Addr: ip + ":9400", Paths: []Path{pathOf(ip, 1), pathOf(ip, 2)}}
+			serveRoute(t, net, ip, Identity{ClusterID: "a", NodeID: route.Node}, ownRoute(route))
+			if paths, err := p.DataPaths(t.Context(), route.Addr); len(paths) != 2 {
+				t.Fatalf("paths to %s: %v, %v", route.Addr, paths, err)
+			}
+			addrs = append(addrs, route.Addr)
+		}
+		for stripe := range 3 {
+			var calls []claimed
+			shards := map[netip.Prefix]int{}
+			for _, addr := range addrs {
+				at, err := p.slot(addr, shardBytes, true)
+				if err != nil {
+					t.Fatal(err)
+				}
+				calls = append(calls, at)
+				shards[at.timed.path.Network]++
+			}
+			for _, at := range calls {
+				if shards[at.timed.path.Network] != 2 || at.networkLoad.Load() > 2*shardBytes {
+					t.Fatalf("stripe %d: shards in each network: %v; load: %d", stripe, shards, at.networkLoad.Load())
+				}
+				p.release(at, shardBytes, true)
+			}
+		}
+	})
+}
