@@ -385,8 +385,10 @@ func (f *mountFlags) changedFlags(fl *pflag.FlagSet) map[string]string {
 	}
 	// The text of a list has brackets, which Set would take for a part of the items.
 	flags["server"] = strings.Join(f.Servers, ",")
-	if _, ok := flags["job-pattern"]; ok {
-		flags["job-pattern"] = strings.Join(f.JobPatterns, ",")
+	flags["job-pattern"] = strings.Join(f.JobPatterns, ",")
+	if len(f.JobPatterns) == 0 && !fl.Changed("job-pattern") {
+		// An older daemon refuses to take over a mount that names a flag which it does not know.
+		delete(flags, "job-pattern")
 	}
 	return flags
 }

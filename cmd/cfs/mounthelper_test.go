@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/fuse"
 	"github.com/claudefs/claudefs/internal/mountinfo"
 	"github.com/claudefs/claudefs/internal/testkit"
@@ -43,6 +44,18 @@ func TestDaemonGetsJobPatterns(t *testing.T) {
 	}
 	if want := []string{"sge=/sge/{id}", "condor=/htcondor/job_{id}"}; !slices.Equal(daemon.JobPatterns, want) {
 		t.Errorf("the daemon got %q, want %q", daemon.JobPatterns, want)
+	}
+}
+
+// An older daemon cannot take over a mount that passes on a flag which it does not know.
+func TestDefaultMountPassesOnOnlyItsServers(t *testing.T) {
+	f, fl, err := applied("", false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cli.NormalizeFlags(fl)
+	if flags := f.changedFlags(fl); len(flags) != 1 {
+		t.Errorf("the flags are %q, want only the servers", flags)
 	}
 }
 
