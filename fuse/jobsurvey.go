@@ -62,8 +62,10 @@ func (s *jobSurvey) process(pid uint32) *process {
 // sighting is what a survey has seen of a stopped job.
 type sighting struct {
 	state loss.JobState
-	// members are the job's processes, or the first if no more were wanted.
+	// members are the job's processes. The list is complete only if all were wanted.
 	members []*process
+	// groups are the control groups of some process in the job's own group, or "".
+	groups string
 	// The witness or dir shows that the job is in its state. It is the place to look first next time.
 	witness uint32
 	dir     string
@@ -103,10 +105,17 @@ func (s *jobSurvey) look(stop loss.Stop, all bool) sighting {
 		if state < seen.state {
 			seen.state, seen.witness = state, pid
 		}
-		if state == loss.Running {
+		if state != loss.Running {
+			continue
+		}
+		// After a refusal, other users' processes keep the job running, but are no part of it.
+		if stop.Includes(p) {
 			seen.members = append(seen.members, p)
 		}
-		if state == loss.Running && !all {
+		if seen.groups == "" && stop.InSameGroup(p.writer) { // A descendant may have left the group.
+			seen.groups = p.groups
+		}
+		if !all {
 			break
 		}
 	}
@@ -135,10 +144,8 @@ func stateBy(stop loss.Stop, p *process) loss.JobState {
 
 // name returns the name of the job as "cfs admin top" shows it, or "" if that is unknown.
 func (s *jobSurvey) name(stop loss.Stop, seen sighting) string {
-	for _, p := range seen.members {
-		if stop.InSameGroup(p.writer) { // A descendant may have left the group.
-			return s.jobs.patterns.JobName(p.groups)
-		}
+	if seen.groups != "" {
+		return s.jobs.patterns.JobName(seen.groups)
 	}
 	if seen.dir != "" {
 		return s.jobs.patterns.JobName("0::" + s.host.PathOf(stop.Instance, seen.dir))

@@ -199,6 +199,10 @@ func stopLogin(m *jobMachine, name string) {
 			m.want(!in(job, change), change+" fails")
 		}
 	}
+	listsProcess := func(s *shell) bool {
+		return admin.succeeds(`%s losses %s | grep -qE 'PID( [0-9]+)* %d\b'`, m.tool, m.point, s.cmd.Process.Pid)
+	}
+	m.want(listsProcess(job) && !listsProcess(neighbour), "the list has the job's process, and no other user's")
 	m.want(in(job, "grep -q input in && ls >/dev/null && flock in true && sync in"), "the job reads and locks")
 	if slices.Contains(m.args, harness.OverDev) { // A new mount ends all descriptors.
 		m.want(job.succeeds("echo failed >&6 && grep -q failed %s/%s/log", m.point, name), "the job logs the error")
