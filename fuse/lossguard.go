@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 	"github.com/claudefs/claudefs/internal/loss"
 )
 
@@ -32,6 +33,7 @@ var stopsWithJob = [opEnd]bool{
 // docs/dev/design/client-failures.md.
 type lossGuard struct {
 	b         backend // without the guard
+	caches    *caches
 	unlocking *unlocking
 	// unknownPast is set if an earlier daemon may have lost changes that it did not record.
 	unknownPast bool
@@ -43,7 +45,7 @@ type lossGuard struct {
 
 // guardLosses puts a lossGuard in front of the backend.
 func (fs *fileSystem) guardLosses() {
-	g := &lossGuard{b: fs.backend, unlocking: &fs.unlocking, holders: map[*openFile]struct{}{}}
+	g := &lossGuard{b: fs.backend, caches: fs.caches, unlocking: &fs.unlocking, holders: map[*openFile]struct{}{}}
 	fs.guard = g
 	fs.namespace, fs.xattrs = guardedNames{fs.namespace, g}, guardedXattrs{fs.xattrs, g}
 	fs.inodes, fs.tmpfiles = guardedInodes{fs.inodes, g}, guardedTmpfiles{fs.tmpfiles, g}
@@ -169,10 +171,13 @@ func (g *lossGuard) checkSyncFS(r *request) error {
 	return nil
 }
 
-// forgetIfRemoved ends the loss of a file that no longer exists, and reports whether it has.
+// forgetIfRemoved ends the loss of a file that has been removed, and reports whether it has.
 func (g *lossGuard) forgetIfRemoved(ctx context.Context, i cfs.Ino) bool {
-	_, err := g.b.GetAttr(ctx, i)
-	removed := cfs.KindOf(gone(err)) == cfs.Stale
+	a, err := g.b.GetAttr(ctx, i)
+	// The cluster keeps a removed inode for a while after its last close. An open file without a name
+	// keeps its loss, because one from O_TMPFILE could still be linked.
+	isOrphan := err == nil && a.Nlink == 0 && !g.caches.holds(i, (*kernelcache.Record).IsOpen)
+	removed := isOrphan || cfs.KindOf(gone(err)) == cfs.Stale
 	if removed {
 		g.b.ledger.Forget(i)
 	}

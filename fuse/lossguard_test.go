@@ -7,6 +7,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 	"github.com/claudefs/claudefs/internal/loss"
 )
 
@@ -38,7 +39,13 @@ func TestSyncFSFailsUntilTheLossIsCleared(t *testing.T) {
 	fs.ledger.Record(loss.Incident{Kind: loss.Data, Inodes: []cfs.Ino{file.Ino}, Writers: []loss.Writer{otherJob}})
 	want("after lost data", map[uint32]gofuse.Status{1002: gofuse.EIO, 1003: gofuse.OK, 0: gofuse.EIO})
 
+	// The inode outlives its name, as in a cluster that has not yet heard of the close.
+	_, err = m.Open(t.Context(), file.Ino, os.O_RDONLY)
+	check(t, err)
+	fs.caches.record(file.Ino, func(n *kernelcache.Record) { n.Open(false) })
 	check(t, m.Unlink(t.Context(), cfs.Cred{}, cfs.RootIno, "f"))
+	want("while it is open without a name", map[uint32]gofuse.Status{1002: gofuse.EIO})
+	fs.caches.record(file.Ino, func(n *kernelcache.Record) { n.Release(false) })
 	want("after its removal", map[uint32]gofuse.Status{1001: gofuse.EIO, 1002: gofuse.OK, 0: gofuse.OK})
 	fs.ledger.Clear(cfs.AnyUser, func(loss.Writer) bool { return true })
 	want("after clearing", map[uint32]gofuse.Status{1001: gofuse.OK})

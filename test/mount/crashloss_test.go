@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"regexp"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -116,6 +118,9 @@ func loseClosedFiles(t *testing.T, c *cluster.Cluster, other string) {
 	harness.WantContent(t, at("elsewhere"), data)
 	must(t, errors.Join(os.WriteFile(at("new"), data, 0), harness.SyncPath(at("new")), os.Rename(at("new"), at("published"))))
 	harness.WantContent(t, other+"/d/published", data)
+	if out, err := exec.Command(harness.Binary(t), "losses", m.point).CombinedOutput(); err != nil || strings.Contains(string(out), "/d/removed") {
+		t.Errorf("the losses after the removal of a lost file: %s%v", out, err)
+	}
 }
 
 // Only a handle that has lost writes fails.
