@@ -244,7 +244,7 @@ var table = []Check{
 		Action:  `Wait for the jobs that use it, or unmount it; "cfs admin snapshot list" names the mounts. To free its space now, run "cfs admin snapshot delete PATH NAME".`},
 	{Code: PurgeRefused, Severity: Warning,
 		Summary: "The last purge of a directory was refused, so its unused files stay.",
-		Action:  `Remove the cause that the warning names, or accept it, and run "cfs admin volume purge" with --delete again. The warning also ends after 35 days.`},
+		Action:  `Remove the cause that the warning names, or accept it, and run "cfs admin volume purge" with --delete again. If the path was a mistake, do nothing: the warning ends after 35 days.`},
 	{Code: FileBackupOld, Severity: Warning, alert: "ClaudeFSFileBackupOld", Procedure: "backup.md",
 		Summary: "No file backup is from the last two days.",
 		Action:  `Run "cfs backup create / REPOSITORY", and enable claudefs-backup.timer.`},
