@@ -242,6 +242,22 @@ func TestWriteKeepsTheTimeOfTheCreation(t *testing.T) {
 	})
 }
 
+// Without an exclusive lease, another client can read the attributes unnoticed.
+func TestWriteWithoutLeaseSetsTheTime(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, oneDevice).mount(t)
+		f := create(t, c, "f")
+		origin := &client.Origin{Opened: time.Now(), KeepTimeFor: time.Second}
+		time.Sleep(time.Millisecond)
+		_, err := f.Write(context.WithValue(t.Context(), client.OriginKey{}, origin), []byte("x"), 0)
+		must(t, err)
+		if a := getAttr(t, c, inoOf(f)); a.MtimeNS == a.BtimeNS {
+			t.Error("the write has kept the time of the creation")
+		}
+		must(t, f.Close(t.Context()))
+	})
+}
+
 func TestReadBuffered(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		cl := newCluster(t, oneDevice)
