@@ -57,6 +57,7 @@ type device struct {
 	scrubFrom                             atomic.Int64  // ScrubbedBytes when the pass under way began, -1 for none
 
 	uncommitted *uncommittedWrites
+	backlogs    fillBacklogs
 
 	mu      sync.Mutex
 	fills   map[slotRef]*fillState

@@ -184,8 +184,7 @@ func (s *Store) fillSlot(ctx context.Context, d *device, ref slotRef, in lane) {
 	d.barrier()
 	began := time.Now()
 	logger := s.cfg.Logger.With("device", d.id.String(), "group", uint32(ref.pg), "slot", ref.slot)
-	whole, err := f.walk(ctx)
-	f.group.Wait()
+	whole, err := f.run(ctx)
 	if err == nil && whole && f.passed > 0 {
 		f.fillLaterSlots(ctx)
 	}
@@ -218,10 +217,17 @@ func (f *fill) fillLaterSlots(ctx context.Context) {
 		if _, _, ok := f.lay.filling(later.ref, f.d.id); !ok || !f.d.beginFill(later.ref, f.pg.Epoch) {
 			continue
 		}
-		_, err := later.walk(ctx)
-		later.group.Wait()
+		_, err := later.run(ctx)
 		f.note(ctx, err)
 	}
+}
+
+// run is walk, but it also waits for the shards that are still being made.
+func (f *fill) run(ctx context.Context) (whole bool, err error) {
+	whole, err = f.walk(ctx)
+	f.group.Wait()
+	f.d.backlogs.end(f)
+	return whole, err
 }
 
 // walk goes through the group's stripes and has those made that are not there. whole is false when
@@ -233,11 +239,13 @@ func (f *fill) walk(ctx context.Context) (whole bool, err error) {
 		if err != nil {
 			return false, err
 		}
+		f.d.backlogs.add(f, ans.Stripes)
 		for i := range ans.Stripes {
 			st := &ans.Stripes[i]
 			after = st.Stripe
 			w := &wanted{lay: f.lay, pg: f.pg, key: nvme.Key{Stripe: st.Stripe, Shard: uint8(f.ref.slot)}, size: f.pg.Geometry.ShardSize(st.Len)}
 			if f.d.holds(w) {
+				f.d.backlogs.take(f, st.Stripe)
 				f.d.filled(f.ref, w.size)
 				continue
 			}
@@ -310,6 +318,10 @@ func (f *fill) shard(ctx context.Context, w *wanted) error {
 	}
 	defer buf.Release()
 	crcs, err := f.s.restore(ctx, w, buf)
+	// This follows the read, which can take seconds. A freed stripe also explains its failure.
+	if freed := f.d.backlogs.take(f, w.key.Stripe); freed {
+		return nil
+	}
 	if err != nil {
 		return err
 	}

@@ -198,6 +198,7 @@ func (s *Store) DeleteFreed(id cfs.DeviceID, stripes []cfs.StripeID, position ui
 			keys = append(keys, nvme.Key{Stripe: st, Shard: shard})
 		}
 	}
+	d.backlogs.free(stripes)
 	n := d.log.Delete(keys)
 	d.log.SetFeedPosition(position)
 	s.cfg.Metrics.deleted.Add(float64(n))
