@@ -144,6 +144,11 @@ func survivesNode(status *admin.Status) bool {
 // It reports whether the fault applies to the site.
 func (s *site) checkLastingFault(name string) bool {
 	f, status := faults[name], s.awaitHealthy()
+	if s.has("change voters") && survivesNode(status) {
+		// A site with two voters has a third for a moment, while one of them is being replaced.
+		time.Sleep(noticeTime)
+		status = s.awaitHealthy()
+	}
 	t := s.aim(f, s.rng)
 	if f.maxLength > 0 || !survivesNode(status) || !status.Nodes[t.server.Config.NodeID-1].Voter {
 		return false
