@@ -98,6 +98,7 @@ func (r *replicaRepair) run(ctx context.Context) error {
 func (r *replicaRepair) attempt(ctx context.Context) (stopped bool, err error) {
 	n := r.n
 	removed := func(v cfs.Node) bool { return v.ID == n.cfg.NodeID && !v.Voter && !v.Learner }
+	isLearner := func(v cfs.Node) bool { return v.ID == n.cfg.NodeID && v.Learner }
 	if slices.ContainsFunc(n.raft.Map().Nodes, removed) || errors.Is(*r.cause.Load(), raftmeta.ErrLogDamaged) {
 		return false, r.leave(ctx)
 	}
@@ -115,6 +116,10 @@ func (r *replicaRepair) attempt(ctx context.Context) (stopped bool, err error) {
 		case errors.Is(failure, raftmeta.ErrLogDamaged):
 			r.cause.Store(&failure)
 			return false, failure
+		case cfs.KindOf(failure) == cfs.Conflict && slices.ContainsFunc(n.raft.Map().Nodes, isLearner):
+			// The node was removed and added again while it could not notice. The voters expect a new
+			// replica, and will never send their state to this one.
+			return stopped, r.leave(ctx)
 		case failure == nil:
 			n.log.Info("rebuilt the metadata store", "from", addr)
 			return true, nil

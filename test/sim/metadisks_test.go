@@ -81,6 +81,29 @@ func TestDamagedReplicaIsRebuilt(t *testing.T) {
 	}
 }
 
+// The server misses both changes of its membership, so its damaged replica is not the one that the
+// voters expect.
+func TestDamagedReplicaIsAddedAgain(t *testing.T) {
+	simulate(t, threeServers(), func(r *run) {
+		s, ctx := r.sites[0], within(settleTimeout)
+		_, followers := s.leader()
+		weak := target{s, followers[1], r.rng}
+		start := weak.stop(weak.shutDown, weak.server)
+		s.overwrite(weak.server, "CURRENT", 40)
+		// The pauses between its attempts grow, so that it is a learner before the next one.
+		heal := r.world.Isolate(weak.server.Machine)
+		start()
+		time.Sleep(time.Minute)
+		s.succeeds(s.Admin.RemoveVoter(ctx, weak.server.Config.NodeID, admin.Options{Force: true}))
+		heal()
+		r.await("the server is a learner", callTimeout, func() bool {
+			return errorOf(s.Admin.AddVoter(ctx, weak.server.Config.NodeID, admin.Options{})) == nil
+		})
+		r.await("the server votes again", settleTimeout, func() bool { return survivesNode(s.awaitHealthy()) })
+		s.checkConsistency()
+	})
+}
+
 func TestAllMetadataDisksFull(t *testing.T) {
 	simulate(t, threeServers(), func(r *run) {
 		s, m, data := r.sites[0], r.sites[0].steady[0], content(1, 0, 100<<10)
