@@ -386,7 +386,7 @@ func (o *outage) judgeFences(mount int, fences map[party]fence) {
 
 // verify waits for the replay, and judges its result.
 func (o *outage) verify(ctx context.Context) {
-	h := outageHistory{cut: o.cut.Load(), healed: o.healed.Load(), brief: o.calm && o.length < sessionTimeout-time.Second}
+	h := outageHistory{cut: o.cut.Load(), healed: o.healed.Load(), oneJob: o.Library, brief: o.calm && o.length < sessionTimeout-time.Second}
 	for _, m := range o.group {
 		_ = m.client.SyncAll(ctx) // It may report a loss.
 		// Only a request reveals that the session has ended.
@@ -450,8 +450,10 @@ func (t *task) isSaved(step *taskStep) bool {
 		data, _ := hostfs.ReadFile(file) // A missing file has no cells.
 		cells := t.decode(data)
 		named := strings.HasSuffix(filepath.Dir(file), t.path()) && strings.Contains(taskNames, path.Base(file))
-		// A mount that has opened the file by number cannot find its name once the rival has removed it.
-		named = named || t.rival.breaks && path.Base(file) == fmt.Sprint("inode-", uint64(t.ino))
+		// A mount that has opened the file by number cannot find its name once the rival has removed it,
+		// or during a second cut.
+		mayLackName := t.rival.breaks || t.recut > sessionTimeout
+		named = named || mayLackName && path.Base(file) == fmt.Sprint("inode-", uint64(t.ino))
 		// A second cut can outlast the search for the name of the task's directory, or of one above it.
 		dir := path.Base(filepath.Dir(file))
 		named = named || t.recut > sessionTimeout && strings.Contains(file, "/inode-") && (dir == t.name || dir == fmt.Sprint("inode-", uint64(t.dir)))
