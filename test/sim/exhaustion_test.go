@@ -197,6 +197,8 @@ func (a *spaceAudit) follow(ctx context.Context) {
 func (a *spaceAudit) sample(calls ...*auditedCall) {
 	lead := a.leadership()
 	if lead == nil {
+		// The next leader may be a full voter, and refuses calls before it has a state to sample.
+		a.site.disks.noteNeeded()
 		return
 	}
 	if space, metadataFull := lead.WriteSpace(); metadataFull || space.GetFull() ||

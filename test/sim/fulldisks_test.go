@@ -74,14 +74,22 @@ func (d *fullDisks) observe(r fsm.Reader, servers []*testcluster.Server) error {
 	}
 	// A second fault may have cut a running voter off.
 	if leaderFull || roomy <= len(voters)/2 || faults > 1 {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.needed = time.Now()
-		if slices.ContainsFunc(full, func(f fullDisk) bool { return f.noReserve }) {
-			d.exhausted = d.needed
-		}
+		d.noteNeeded()
 	}
 	return nil
+}
+
+// noteNeeded records that commits depend on the full disks, if there are any.
+func (d *fullDisks) noteNeeded() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(d.full) == 0 {
+		return
+	}
+	d.needed = time.Now()
+	if slices.ContainsFunc(d.full, func(f fullDisk) bool { return f.noReserve }) {
+		d.exhausted = d.needed
+	}
 }
 
 // explain reports whether a full disk can have refused a call that began at a time.
