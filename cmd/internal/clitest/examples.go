@@ -86,21 +86,29 @@ func parseExample(t *testing.T, line string) (name string, values []string) {
 	return name, values
 }
 
-// flagsAtAction runs a command up to its action, and returns the flags that are set by then.
+// flagsAtAction runs a command up to its action, and returns the flags that the command line and
+// the configuration have set.
 func flagsAtAction(t *testing.T, root *cobra.Command, args []string) (flags []string) {
 	cmd, _, err := root.Find(args)
 	if err != nil {
 		t.Fatal(err)
 	}
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { delete(f.Annotations, cobra.BashCompOneRequiredFlag) })
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	// The flags are taken before the command's own preparation. In that, a mount looks for a server
+	// on this machine, and may find one that another test has just started.
+	prepare := cmd.PreRunE
+	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
 			if f.Changed {
 				flags = append(flags, f.Name+"="+canonical(f))
 			}
 		})
-		return nil
+		if prepare == nil {
+			return nil
+		}
+		return prepare(cmd, args)
 	}
+	cmd.RunE = func(*cobra.Command, []string) error { return nil }
 	root.SetArgs(append([]string{}, args...)) // With nil, cobra would parse the test's arguments.
 	if status := cli.Run(t.Context(), root, t.Output()); status != cli.ExitOK {
 		t.Fatalf("%q: exit status %d", args, status)
