@@ -371,8 +371,9 @@ func (f *mountFlags) identify(ctx context.Context, log *slog.Logger) (err error)
 	return nil
 }
 
-// changedFlags returns the settings that were given or differ from their defaults. It omits the
-// token, which other users could read in a command line.
+// changedFlags returns the settings that were given or differ from their defaults. An older daemon
+// refuses to take over a mount that names a flag which it does not know, so defaults must stay out.
+// It omits the token, which other users could read in a command line.
 func (f *mountFlags) changedFlags(fl *pflag.FlagSet) map[string]string {
 	flags := map[string]string{}
 	fl.VisitAll(func(flag *pflag.Flag) {
@@ -385,10 +386,8 @@ func (f *mountFlags) changedFlags(fl *pflag.FlagSet) map[string]string {
 	}
 	// The text of a list has brackets, which Set would take for a part of the items.
 	flags["server"] = strings.Join(f.Servers, ",")
-	flags["job-pattern"] = strings.Join(f.JobPatterns, ",")
-	if len(f.JobPatterns) == 0 && !fl.Changed("job-pattern") {
-		// An older daemon refuses to take over a mount that names a flag which it does not know.
-		delete(flags, "job-pattern")
+	if _, given := flags["job-pattern"]; given {
+		flags["job-pattern"] = strings.Join(f.JobPatterns, ",")
 	}
 	return flags
 }

@@ -46,9 +46,6 @@ func NormalizeFlags(fl *pflag.FlagSet) {
 		_, done := f.Value.(normalized)
 		if normalize := normalizerFor(f); normalize != nil && !done {
 			f.Value = normalized{f.Value, normalize}
-			if f.DefValue == "[]" || f.DefValue == "0s" {
-				f.DefValue = "" // The help omits a zero default only for types that pflag knows.
-			}
 		}
 	})
 }

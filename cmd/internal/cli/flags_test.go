@@ -58,6 +58,8 @@ func TestHelpShowsDefaultsInDays(t *testing.T) {
 	root, run := &cobra.Command{Use: "tool"}, &cobra.Command{Use: "run"}
 	root.PersistentFlags().Duration("timeout", time.Minute, "")
 	run.Flags().Duration("ttl", 7*24*time.Hour, "")
+	run.Flags().Duration("delay", 0, "")
+	run.Flags().StringSlice("names", nil, "")
 	root.AddCommand(run)
 	root.SetOut(&out)
 	root.SetArgs([]string{"run", "--help"})
@@ -67,7 +69,12 @@ func TestHelpShowsDefaultsInDays(t *testing.T) {
 			t.Errorf("the help lacks %q:\n%s", want, &out)
 		}
 	}
-	if f := run.Flag("ttl"); f.DefValue != f.Value.String() {
-		t.Errorf("after the help, the default is %q and the value %q", f.DefValue, f.Value)
+	if n := strings.Count(out.String(), "(default"); n != 2 {
+		t.Errorf("the help shows %d defaults, want only the 2 that are not zero:\n%s", n, &out)
+	}
+	for _, name := range []string{"ttl", "delay", "names"} {
+		if f := run.Flag(name); f.DefValue != f.Value.String() {
+			t.Errorf("after the help, the default of --%s is %q and its value %q", name, f.DefValue, f.Value)
+		}
 	}
 }

@@ -44,15 +44,14 @@ func showDefaultsInDays(root *cobra.Command) {
 	})
 }
 
-// formatDefaults rewrites the defaults of the duration flags in a command tree, and returns a
+// formatDefaults gives the flags of a command tree the defaults that the help shows, and returns a
 // function that restores them. Outside the help, a default must stay as its flag prints it.
 func formatDefaults(root *cobra.Command) (restore func()) {
 	original := map[*pflag.Flag]string{}
 	format := func(f *pflag.Flag) {
-		d, err := time.ParseDuration(f.DefValue)
-		if _, done := original[f]; !done && err == nil && f.Value.Type() == "duration" {
+		if _, done := original[f]; !done {
 			original[f] = f.DefValue
-			f.DefValue = units.FormatDuration(d)
+			f.DefValue = shownDefault(f)
 		}
 	}
 	var visit func(*cobra.Command)
@@ -69,4 +68,16 @@ func formatDefaults(root *cobra.Command) (restore func()) {
 			f.DefValue = text
 		}
 	}
+}
+
+// shownDefault returns the text of a flag's default in the help, or "" if the help omits it.
+func shownDefault(f *pflag.Flag) string {
+	// pflag omits a zero default only for its own types, which a normalizer hides.
+	if f.DefValue == "[]" || f.DefValue == "0s" {
+		return ""
+	}
+	if d, err := time.ParseDuration(f.DefValue); err == nil && f.Value.Type() == "duration" {
+		return units.FormatDuration(d)
+	}
+	return f.DefValue
 }
