@@ -24,6 +24,7 @@ func tablesCommand() *cobra.Command {
   one-mount  the workloads on a single mount
   jobs       the jobs on several mounts
   summary    how often the first file system leads, ties and loses, with the largest differences
+  losses     for each other shared file system, the workloads in which it beats the first
   ratios     every workload, with the speed of each file system as a ratio to the first
   disk       every workload, with the bytes that the disks read and wrote during one run
 

@@ -65,6 +65,8 @@ A difference counts only if the rounds do not overlap. The table includes the la
 | read 4 kB files shuffled | 100/s | 260/s | loses, 2.6 times |
 
 `,
+		"losses": "\n- **Slower than B:** append lines to a log (9.0 times); write a checkpoint (7.3 times); " +
+			"untar a source tree (3.0 times); read 4 kB files shuffled (2.6 times).\n\n",
 		"one-mount": "| 30 s | 0.1 s | leads, 30.0 times |\n| rm -rf | 1 s | - | - | - | - |\n",
 		"jobs":      "| write 110 kB files | 1,230,000/s | 1,000/s | failed | - |\n",
 		"disk":      "|---|\n| write 110 kB files | 0; 1,230 | - | - | - |\n\n",

@@ -41,6 +41,7 @@ func (r *Record) regions() (map[string]string, error) {
 		"one-mount": t.table(oneMountWorkloads, r.Systems),
 		"jobs":      t.table(sharedWorkloads, shared),
 		"summary":   t.summary(all),
+		"losses":    t.losses(all),
 		"ratios":    t.ratios(all),
 		"disk":      t.disk(all),
 	}, nil
@@ -91,6 +92,23 @@ func (t tables) summary(all []workload) string {
 		return rows[:min(len(rows), summaryExtremes)]
 	}
 	return text + "\n" + t.table(slices.Concat(largest(leads), fixed, largest(loses)), slices.Concat(t.Systems[:1], t.rivals()))
+}
+
+// losses lists, for each rival, the workloads in which it beats the first system. The largest loss
+// comes first.
+func (t tables) losses(all []workload) string {
+	var text strings.Builder
+	for _, rival := range t.rivals() {
+		judge := func(w workload) verdict { return t.judgeAgainst(w, rival) }
+		lost := slices.DeleteFunc(slices.Clone(all), func(w workload) bool { return judge(w).outcome != loses })
+		slices.SortStableFunc(lost, func(a, b workload) int { return cmp.Compare(judge(b).margin(), judge(a).margin()) })
+		var items []string
+		for _, w := range lost {
+			items = append(items, fmt.Sprintf("%s (%s)", w.title, strings.TrimPrefix(judge(w).String(), "loses, ")))
+		}
+		fmt.Fprintf(&text, "- **Slower than %s:** %s.\n", rival.Title, cmp.Or(strings.Join(items, "; "), "nowhere"))
+	}
+	return text.String()
 }
 
 // disk shows the bytes that the machine's disks moved, which reveal a read from a server's memory.

@@ -62,10 +62,13 @@ func (t tables) speeds(w workload, s System) (rates []float64) {
 	return rates
 }
 
-func (t tables) judge(w workload) verdict {
+// judge compares the first system with the fastest of all its rivals.
+func (t tables) judge(w workload) verdict { return t.judgeAgainst(w, t.rivals()...) }
+
+func (t tables) judgeAgainst(w workload, rivals ...System) verdict {
 	// Each is the maximum over the rivals.
 	var slowest, median, fastest float64
-	for _, s := range t.rivals() {
+	for _, s := range rivals {
 		if rates := t.speeds(w, s); rates != nil {
 			m, _ := perf.Median(rates)
 			slowest = max(slowest, rates[0])
