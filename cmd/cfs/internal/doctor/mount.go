@@ -117,7 +117,7 @@ func (m mount) checkTransport(h host) Check {
 		return Check{name, unknown, oldDaemon, oldDaemonAdvice}
 	}
 	return Check{name, off, "requests arrive over /dev/fuse",
-		cmp.Or(h.checkFUSEURing().Advice, "mount again with --transport uring; such a mount does not support --takeover")}
+		cmp.Or(h.checkFUSEURing().Advice, "keep this if the mount must survive a crash or --takeover of its daemon; otherwise --transport uring is faster for small requests")}
 }
 
 func (m mount) checkPassthrough(h host) Check {
