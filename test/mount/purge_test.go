@@ -45,6 +45,7 @@ func TestPurgeRemovesOnlyUnusedTrees(t *testing.T) {
 	must(t, harness.SyncPath(writer.Point+"/scratch"))
 	for slip, advice := range map[string]string{
 		"/scratch/link": "symbolic link", "/scratch/run[1]": "bracket", "stale/date": "**/", "/scratch/stael": "does not exist", "env,stale": "comma",
+		"*.keep *.pt": "a space",
 	} {
 		_, err := c.Admin(t.Context(), "volume", "purge", "cfs:/scratch", "--older-than=5d", "--delete", "--accept=downtime", "--exclude", slip)
 		if err == nil || !strings.Contains(err.Error(), advice) {

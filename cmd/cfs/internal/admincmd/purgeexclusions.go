@@ -64,6 +64,8 @@ func likelySlip(x exclude.Pattern) string {
 	switch {
 	case strings.Contains(x.Text, ","):
 		return "a comma does not separate patterns, so repeat the flag for each"
+	case strings.Contains(x.Text, " *"):
+		return "a space does not separate patterns, so repeat the flag for each"
 	case strings.ContainsAny(x.Text, "*?"):
 		return ""
 	case strings.Contains(strings.ReplaceAll(x.Text, `\[`, ""), "["):
