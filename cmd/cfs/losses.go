@@ -35,7 +35,7 @@ const clearHelp = `Frees your stopped jobs, from any login, and lets their lost 
 Root frees all jobs, and a process in a container frees that container.
 
 This brings no data back. First check the files that "cfs losses" lists, because a freed job can
-publish them or remove its inputs. A file that lost data before its first fsync stays unreadable
+publish them or remove its inputs. A file that lost data before any was synced stays unreadable
 until you empty or remove it.
 
 MOUNT is any directory in a mount. The default is every mount on this machine. The exit status is 0
