@@ -22,6 +22,9 @@ const (
 	// headerShare is the part of the devices, 1/headerShare, that record headers and padding may take.
 	// The replicated state does not count them.
 	headerShare = 16
+	// reentryShare is the part of a full device, 1/reentryShare, that must be free before it takes
+	// writes again.
+	reentryShare = 16
 	// mostCopies is the most bytes of shards that one byte of a write can need.
 	mostCopies = 3
 	leaderPoll = 50 * time.Millisecond
@@ -88,7 +91,11 @@ func (s *siteRoom) update(r fsm.Reader) (*siteRoom, error) {
 	capacity, free := stripelayout.Free(m, nil), stripelayout.Free(m, space.Groups)
 	usable := map[cfs.DeviceID]uint64{}
 	for _, id := range writable {
-		usable[id] = free[id] - min(free[id], capacity[id]/headerShare)
+		withheld := capacity[id] / headerShare
+		if slices.ContainsFunc(m.Devices, func(d cfs.Device) bool { return d.ID == id && d.Full }) {
+			withheld += capacity[id] / reentryShare
+		}
+		usable[id] = free[id] - min(free[id], withheld)
 	}
 	return &siteRoom{m, space, l.Room(usable)}, nil
 }
