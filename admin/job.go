@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/admin/internal/conn"
@@ -40,31 +41,15 @@ func (c *Client) Jobs(ctx context.Context) ([]Job, error) {
 }
 
 func newJobs(s *conn.State, now time.Time) []Job {
-	jobs, waiting := []Job{}, waitingDevices(s)
+	jobs, waiting := []Job{}, placement.FindDeferral(s.Map, groupUsage(s)).Stalled
 	for _, j := range sortedBy(s.Map.Jobs, func(j cfs.Job) cfs.DeviceID { return j.Device }) {
 		job := newJob(&j, now, 0)
-		if j.State == cfs.JobRunning && waiting[j.Device] {
+		if j.State == cfs.JobRunning && slices.Contains(waiting, j.Device) {
 			job.Waiting, job.PerSecond, job.ETASeconds = true, 0, nil
 		}
 		jobs = append(jobs, job)
 	}
 	return jobs
-}
-
-// waitingDevices returns the devices whose rebuild waits so that users keep their reserve.
-func waitingDevices(s *conn.State) map[cfs.DeviceID]bool {
-	waiting := map[cfs.DeviceID]bool{}
-	for _, id := range placement.FindDeferral(s.Map, groupUsage(s)).Stalled {
-		waiting[id] = true
-	}
-	for _, g := range s.Map.Groups {
-		for _, slot := range g.Slots {
-			if slot.Filling {
-				delete(waiting, slot.Source)
-			}
-		}
-	}
-	return waiting
 }
 
 // newJob computes a job's rate and remaining time. If the observed rate perSecond is zero, it uses

@@ -45,7 +45,7 @@ func Outages(m *cfs.Map) (list []Outage) {
 type Deferral struct {
 	Bytes   uint64         // of those shards
 	Devices []cfs.DeviceID // that had them, in order
-	// Stalled are those of Devices of which the restriper frees no other shards.
+	// Stalled are those of Devices of which no other shards are being filled or rewritten.
 	Stalled []cfs.DeviceID
 	// ReserveBytes is the file data that fits into the reserve.
 	ReserveBytes uint64
@@ -62,10 +62,17 @@ func FindDeferral(m *cfs.Map, usage Usage) (w Deferral) {
 	c := planFills(m, usage)
 	rewritten, counted := c.affordableRewrites(), map[*group]bool{}
 	writable, _ := layout.Current(m)
-	waiting, restriped := map[cfs.DeviceID]bool{}, map[cfs.DeviceID]bool{}
+	waiting, moving := map[cfs.DeviceID]bool{}, map[cfs.DeviceID]bool{}
+	for _, g := range m.Groups {
+		for _, s := range g.Slots {
+			if s.Filling && !c.device(s.Device).Leaving() {
+				moving[s.Source] = true
+			}
+		}
+	}
 	for v := range c.waitingSlots {
 		g := v.group
-		restriped[v.source.ID] = restriped[v.source.ID] || rewritten[g]
+		moving[v.source.ID] = moving[v.source.ID] || rewritten[g]
 		if !v.source.awaited || g.stripes == 0 || rewritten[g] || !writable.OK() && !v.hasCandidate() {
 			continue
 		}
@@ -75,6 +82,10 @@ func FindDeferral(m *cfs.Map, usage Usage) (w Deferral) {
 		}
 		w.Bytes += g.slotBytes
 		waiting[v.source.ID] = true
+		// The job of a device that failed while it was filling the slot lasts until the slot moves on.
+		if to := g.on[v.slot]; to.awaited && to.evacuating() {
+			waiting[to.ID] = true
+		}
 		if counted[g] {
 			continue
 		}
@@ -85,7 +96,7 @@ func FindDeferral(m *cfs.Map, usage Usage) (w Deferral) {
 		}
 	}
 	w.Devices = slices.Sorted(maps.Keys(waiting))
-	w.Stalled = slices.DeleteFunc(slices.Clone(w.Devices), func(id cfs.DeviceID) bool { return restriped[id] })
+	w.Stalled = slices.DeleteFunc(slices.Clone(w.Devices), func(id cfs.DeviceID) bool { return moving[id] })
 	w.ReserveBytes = writable.DataBytes(c.newReserve().bytes)
 	return w
 }

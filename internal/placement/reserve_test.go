@@ -90,6 +90,33 @@ func TestEveryRebuildLeavesTheReserve(t *testing.T) {
 	}
 }
 
+func TestSlotThatMovedWithinAFailedNodeWaits(t *testing.T) {
+	c := newSim(t, cfs.MaxLevel, shape{12, 2, 0})
+	c.fillTo(0.95)
+	from, to := cfs.MakeDeviceID(1, 0), cfs.MakeDeviceID(1, 1)
+	c.setNodes(cfs.StateOut, firstNode)
+	c.settle()
+	// One device has all slots that are left, and a rebalance was moving one of them to the other.
+	m := *c.m
+	m.Groups = slices.Clone(m.Groups)
+	moved := false
+	for i := range m.Groups {
+		g := &m.Groups[i]
+		g.Slots = slices.Clone(g.Slots)
+		for k, s := range g.Slots {
+			if s.Device.Node() == from.Node() {
+				g.Slots[k] = cfs.Slot{Device: from}
+				if !moved {
+					g.Slots[k], moved = cfs.Slot{Device: to, Filling: true, Source: from}, true
+				}
+			}
+		}
+	}
+	if w := placement.FindDeferral(&m, c.usage); !slices.Equal(w.Stalled, []cfs.DeviceID{from, to}) {
+		t.Errorf("got %+v, want the jobs of %v and %v to wait", w, from, to)
+	}
+}
+
 // Each device of the rack is marked out after the earlier ones have taken their part.
 func TestOneOutageHasOneReserve(t *testing.T) {
 	c := newSim(t, cfs.MaxLevel, shape{12, 2, 4})
