@@ -47,14 +47,17 @@ func TestRebuildOfARackWaitsForADrain(t *testing.T) {
 		}).Space.Total
 
 		cl := c.NewClient(t, client.Config{})
-		attr, err := cl.Create(ctx, cfs.Cred{}, cfs.RootIno, "data", cfs.ModeRegular|0o600, 0, "", true)
-		must(err)
-		f, err := cl.Open(ctx, attr.Ino, syscall.O_WRONLY)
-		must(err)
-		for off, block := uint64(0), make([]byte, 1<<20); off < total*66/100; off += 1 << 20 {
-			_, err = f.Write(ctx, block, off)
+		// Small stripes fill the groups evenly. Each has its own file, because the restriper would rewrite
+		// a stripe with its neighbours, which on these small devices takes a part of the reserve.
+		block := make([]byte, 512<<10)
+		for i := range total * 66 / 100 / uint64(len(block)) {
+			attr, err := cl.Create(ctx, cfs.Cred{}, cfs.RootIno, fmt.Sprint(i), cfs.ModeRegular|0o600, 0, "", true)
 			must(err)
-			must(f.Sync(ctx)) // Small stripes fill the groups evenly.
+			f, err := cl.Open(ctx, attr.Ino, syscall.O_WRONLY)
+			must(err)
+			_, err = f.Write(ctx, block, 0)
+			must(err)
+			must(f.Sync(ctx))
 		}
 
 		lost.Kill()
@@ -66,7 +69,9 @@ func TestRebuildOfARackWaitsForADrain(t *testing.T) {
 		await(waits)
 		time.Sleep(30 * time.Second) // for the backfills and the restriper
 		before := await(func(s *admin.Status) bool { return waits(s) && s.Health.FillingSlots == 0 })
-		if before.Space.Free < before.Space.Total/8 {
+		// The reserve is a sixth of what remains. Rewritten stripes land on random devices, and a few
+		// more shards on one of these small ones make part of it unusable.
+		if before.Space.Free < before.Space.Total/12 {
 			t.Fatalf("space %+v", before.Space)
 		}
 		isWaiting := func(j admin.Job) bool { return j.Waiting && j.ETASeconds == nil }
