@@ -47,8 +47,8 @@ func TestRebuildOfARackWaitsForADrain(t *testing.T) {
 		}).Space.Total
 
 		cl := c.NewClient(t, client.Config{})
-		// Small stripes fill the groups evenly. Each has its own file, because the restriper would rewrite
-		// a stripe with its neighbours, which on these small devices takes a part of the reserve.
+		// Small stripes fill the groups evenly. Each has its own file, because the restriper would
+		// rewrite a stripe with its neighbours, and on these small devices take part of the reserve.
 		block := make([]byte, 512<<10)
 		for i := range total * 66 / 100 / uint64(len(block)) {
 			attr, err := cl.Create(ctx, cfs.Cred{}, cfs.RootIno, fmt.Sprint(i), cfs.ModeRegular|0o600, 0, "", true)

@@ -58,8 +58,8 @@ func (g *reclaimGuard) isRecent(stripe cfs.StripeID) bool {
 	})
 }
 
-// toleratedBytes returns the unexplained bytes that never stop reclaim. They are at least one shard,
-// because a put can reach the device before the list of uncommitted writes names it.
+// toleratedBytes returns the unexplained bytes that never stop reclaim. They are at least one
+// shard, because a put can reach the device before the list of uncommitted writes names it.
 func toleratedBytes(stats nvme.LogStats) int64 {
 	return min(max(stats.CapacityBytes/toleratedShare, cfs.MaxShardSize), maxUncommittedBytes)
 }
