@@ -76,6 +76,10 @@ func (l *lane) connected() *poolSlot {
 }
 
 func (l *lane) markUp() {
+	if l.state == laneDown {
+		// The calls that were caught in the outage would make the lane look slow.
+		l.rate = laneRate{}
+	}
 	l.state, l.worked, l.heardAt = laneUp, true, time.Now()
 	l.failures, l.quiet = 0, 0
 }
