@@ -271,7 +271,7 @@ func (p *Pool) laneForLocked(addr string, a *poolAddr, bytes int64, bulk bool) (
 
 // failLaneLocked marks a lane down, and fails its calls.
 func (p *Pool) failLaneLocked(l *lane, cause error) {
-	l.state, l.quiet, l.rate = laneDown, 0, laneRate{}
+	l.state, l.quiet = laneDown, 0
 	for i := range l.conns.slots {
 		if s := &l.conns.slots[i]; s.alive() {
 			go s.conn.fail(cause) // It waits for a write in progress.
