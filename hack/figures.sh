@@ -9,11 +9,25 @@ set -euo pipefail
 # shellcheck source=hack/publish.sh
 source "$(dirname "${BASH_SOURCE[0]}")/publish.sh"
 
+# pack_gofmt ARCHIVE packs the directories of Go's source that gofmt needs, about 2,500 files. The
+# whole source would add over an hour, most of it in the slowest file system.
+pack_gofmt() {
+  local archive=$PWD/$1
+  (
+    cd "$(go env GOROOT)/src"
+    {
+      CGO_ENABLED=0 go list -deps cmd/gofmt | xargs -I{} find {} -maxdepth 1 -type f
+      printf '%s\n' {,cmd/}go.mod {,cmd/}vendor/modules.txt runtime/cgo/*.h
+    } | tar -cf "$archive" -T -
+  )
+}
+
 devices=(--device-size 4GiB --prewrite 512MiB)
 case ${FIGURES:=peers} in
 peers)
   pages=(README.md docs/reference/limits.md) record=$out/docs/reference/figures.json
-  mounts=8 args=(--files 500 --runtime 4s)
+  pack_gofmt bin/gofmt-source.tar
+  mounts=8 args=(--files 500 --runtime 4s --tree bin/gofmt-source.tar)
   ;;
 io-uring)
   pages=(docs/reference/limits.md) record=$out/docs/reference/figures-io-uring.json

@@ -18,7 +18,7 @@ const (
 	warmUpRuns = 3
 	// repeatLimit, times MinTime, bounds the further passes of a sequence. Without it, a very fast
 	// step after a very slow one would take hours.
-	repeatLimit = 20
+	repeatLimit = 10
 )
 
 // A peerSequence is a list of steps, of which each may use the files of the earlier ones. A pass

@@ -102,7 +102,7 @@ func TestPassesRepeatUntilMinTime(t *testing.T) {
 
 func TestRepetitionIsBounded(t *testing.T) {
 	withStepFixture(t, 1, func(f *stepFixture) {
-		steps := []peerStep{f.step("slow", eachPass, 40*time.Second), f.step("fast", eachPass, 100*time.Millisecond)}
+		steps := []peerStep{f.step("slow", eachPass, 20*time.Second), f.step("fast", eachPass, 100*time.Millisecond)}
 		f.check(peerSequence{steps: steps}, "slow fast slow fast slow fast", "op=fast in a was timed for less than --min-time")
 	})
 }
