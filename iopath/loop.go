@@ -202,6 +202,11 @@ func (l *Loop) Post(tag uint32) error {
 // run is the loop's life.
 func (l *Loop) run(h LoopHandler) error {
 	batch, _ := h.(BatchHandler)
+	// A loop always has commands in flight, so the kernel would count all its idle time as iowait.
+	flags := uint32(enterGetEvents)
+	if l.q.params.Features&featNoIOWait != 0 {
+		flags |= enterNoIOWait
+	}
 	l.armWake()
 	for !l.stop {
 		for all := l.take(); len(all) > 0; all = l.take() {
@@ -219,7 +224,7 @@ func (l *Loop) run(h LoopHandler) error {
 		if !l.q.empty() {
 			wait = 0
 		}
-		err := l.q.enter(l.q.publish(), wait, enterGetEvents)
+		err := l.q.enter(l.q.publish(), wait, flags)
 		l.awake()
 		if err != nil && err != unix.EINTR && err != unix.EAGAIN && err != unix.EBUSY {
 			return cfs.Errorf("wait for commands", cfs.IO, "%w", err)

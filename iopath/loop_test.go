@@ -2,6 +2,7 @@ package iopath
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"runtime"
 	"testing"
@@ -120,6 +121,35 @@ func TestLoopWakesFromWait(t *testing.T) {
 	})
 	if err != nil || r.posted != posts {
 		t.Errorf("received %d of %d posts: %v", r.posted, posts, err)
+	}
+}
+
+// The kernel shows iowait only for the whole machine, so this reads the flags of the thread's call.
+func TestIdleLoopIsNotInIOWait(t *testing.T) {
+	var flags uint32
+	var readErr error
+	r, err := runTestLoop(t, 1, func(l *Loop, _ *recorder) error {
+		status := fmt.Sprintf("/proc/self/task/%d/syscall", unix.Gettid())
+		go func() {
+			for number := 0; number != unix.SYS_IO_URING_ENTER && readErr == nil; runtime.Gosched() {
+				var text []byte
+				var unused string
+				text, readErr = os.ReadFile(status)
+				if _, err := fmt.Sscan(string(text), &number, &unused, &unused, &unused, &flags); err != nil {
+					number = 0 // The thread is running.
+				}
+			}
+			if err := l.Post(0); err != nil {
+				panic(err) // t.Error would leave the test waiting for the loop
+			}
+		}()
+		return nil
+	})
+	if errors.Is(readErr, os.ErrNotExist) || r.l.q.params.Features&featNoIOWait == 0 {
+		t.Skip("needs Linux 6.15, and a /proc that shows system calls")
+	}
+	if err = errors.Join(err, readErr); err != nil || flags&enterNoIOWait == 0 {
+		t.Errorf("the loop waits with the flags %#x: %v", flags, err)
 	}
 }
 

@@ -22,7 +22,9 @@ const (
 	setupNoSQArray    = 1 << 16
 	featSingleMmap    = 1 << 0
 	featNoDrop        = 1 << 1
+	featNoIOWait      = 1 << 17
 	enterGetEvents    = 1 << 0
+	enterNoIOWait     = 1 << 7
 	registerBuffers   = 0
 	unregisterBuffers = 1
 	registerFiles     = 2
