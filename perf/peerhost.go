@@ -24,6 +24,9 @@ const (
 	// An idle machine exceeds its quietest window by at most these margins.
 	idleCores     = 0.15
 	idleDiskBytes = 2e6 // per second
+	// idleGrowth is how far the CPU time of idle daemons may grow besides. It is mostly that of
+	// their heartbeats, whose cost in a virtual machine changes with the load of the host.
+	idleGrowth = 1.5
 )
 
 // hostCounters are totals of the whole machine since it booted.
@@ -136,7 +139,7 @@ func (h *peerHost) observe(ctx context.Context) (idle bool, _ error) {
 		h.baseline = &load
 	}
 	h.baseline = &hostLoad{min(h.baseline.cores, load.cores), min(h.baseline.diskBytes, load.diskBytes)}
-	return load.cores <= h.baseline.cores+idleCores && load.diskBytes <= h.baseline.diskBytes+idleDiskBytes, nil
+	return load.cores <= h.baseline.cores*idleGrowth+idleCores && load.diskBytes <= h.baseline.diskBytes+idleDiskBytes, nil
 }
 
 // measureBaseline observes the machine before any workload has left background work.

@@ -56,8 +56,8 @@ func TestIdleIsRelativeToTheQuietestWindow(t *testing.T) {
 		}{
 			{hostLoad{3, 50e6}, true},
 			{hostLoad{1, 10e6}, true},
-			{hostLoad{1.1, 11e6}, true},
-			{hostLoad{1.2, 10e6}, false},
+			{hostLoad{1.6, 11e6}, true},
+			{hostLoad{1.7, 10e6}, false},
 			{hostLoad{1, 13e6}, false},
 		} {
 			load = c.load
