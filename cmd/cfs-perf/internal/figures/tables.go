@@ -88,10 +88,15 @@ func (t tables) summary(all []workload) string {
 	fixed := []workload{coldRead, checkpoint}
 	largest := func(o outcome) []workload {
 		rows := slices.DeleteFunc(byOutcome[o], func(w workload) bool { return slices.Contains(fixed, w) })
-		slices.SortStableFunc(rows, func(a, b workload) int { return cmp.Compare(t.judge(b).margin(), t.judge(a).margin()) })
+		sortByMargin(rows, t.judge)
 		return rows[:min(len(rows), summaryExtremes)]
 	}
 	return text + "\n" + t.table(slices.Concat(largest(leads), fixed, largest(loses)), slices.Concat(t.Systems[:1], t.rivals()))
+}
+
+// sortByMargin puts the workload with the largest difference first.
+func sortByMargin(workloads []workload, judge func(workload) verdict) {
+	slices.SortStableFunc(workloads, func(a, b workload) int { return cmp.Compare(judge(b).margin(), judge(a).margin()) })
 }
 
 // losses lists, for each rival, the workloads in which it beats the first system. The largest loss
@@ -101,7 +106,7 @@ func (t tables) losses(all []workload) string {
 	for _, rival := range t.rivals() {
 		judge := func(w workload) verdict { return t.judgeAgainst(w, rival) }
 		lost := slices.DeleteFunc(slices.Clone(all), func(w workload) bool { return judge(w).outcome != loses })
-		slices.SortStableFunc(lost, func(a, b workload) int { return cmp.Compare(judge(b).margin(), judge(a).margin()) })
+		sortByMargin(lost, judge)
 		var items []string
 		for _, w := range lost {
 			items = append(items, fmt.Sprintf("%s (%s)", w.title, strings.TrimPrefix(judge(w).String(), "loses, ")))
