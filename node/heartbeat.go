@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -139,7 +140,7 @@ func (n *Node) healthy() error {
 	}
 	silent := time.Since(time.Unix(0, n.heardNS.Load()))
 	if silent > leaderLostAfter {
-		return cfs.Errorf("health", cfs.Unavailable, "no contact with a leader for %s", silent.Round(time.Second))
+		return cfs.Errorf("health", cfs.Unavailable, "no contact with a leader for %s", units.FormatDuration(silent.Round(time.Second)))
 	}
 	if n.repair.describe() != "" {
 		return cfs.Errorf("health", cfs.Corrupt, "the metadata replica is damaged")

@@ -28,7 +28,7 @@ func (r Reading) Distrust() error {
 	case !r.Agreed:
 		return cfs.Errorf("", cfs.Busy, "no majority of the voters agrees on the time within a minute")
 	case r.StateIsAhead():
-		return cfs.Errorf("", cfs.Busy, "the cluster's state is %v ahead of its clocks", r.StateLead.Round(time.Second))
+		return cfs.Errorf("", cfs.Busy, "the cluster's state is dated %s, ahead of its clocks", r.Time.Add(r.StateLead).UTC().Format(time.RFC3339))
 	}
 	return nil
 }
