@@ -37,8 +37,8 @@ func (b batch) command(goCommand string) *exec.Cmd {
 	switch {
 	case b.long:
 		args = append(args, "-timeout=60m")
-	case b.race: // The simulator's tests take over half an hour on two shared cores.
-		args = append(args, "-timeout=60m", "-short")
+	case b.race: // The simulator's tests use one core, and take 45 minutes on a fast one.
+		args = append(args, "-timeout=2h", "-short")
 	default:
 		args = append(args, "-timeout=30m", "-short")
 	}
