@@ -38,8 +38,12 @@ edit "$std"/runtime/sema.go '/^func internal_sync_nanotime/a if b := getg().bubb
 # The seed decides map order, math/rand, select and the order of simultaneous timers.
 edit "$std"/runtime/rand.go '/^func rand() uint64/a if getg().bubble != nil { return simRand() }'
 edit "$std"/runtime/select.go 's/cheaprandn(/randn(/'
-edit "$std"/runtime/time.go 's/t.rand = cheaprand()/t.rand = uint32(simRand())/'
 edit "$std"/runtime/alg.go 's/bootstrapRand()/simRand()/'
+# A timer draws its number when it is set, and not when it enters the heap. A reused timer may still
+# be in the heap in one run and not in the next, and one draw less would change all later choices.
+edit "$std"/runtime/time.go '/^\trand  *uint32/a simDraw uint64'
+edit "$std"/runtime/time.go '/^func (t \*timer) modify(/a if t.isFake { t.simDraw = simRand() }'
+edit "$std"/runtime/time.go 's/t.rand = cheaprand()/t.rand = uint32(simMix(t.simDraw + uint64(t.when)))/'
 # Real time never preempts a goroutine, and goroutines outside the bubble do not reorder it.
 edit "$std"/runtime/proc.go '/^func retake(/a if simSeeded { return 0 }'
 edit "$std"/runtime/proc.go 's/if pp.schedtick%61 == 0/& \&\& !simSeeded/'
@@ -59,7 +63,12 @@ func SimSeed(seed uint64) { simState, simSeeded = seed, true }
 //go:nosplit
 func simRand() uint64 {
 	simState += 0x9e3779b97f4a7c15
-	z := (simState ^ simState>>30) * 0xbf58476d1ce4e5b9
+	return simMix(simState)
+}
+
+//go:nosplit
+func simMix(z uint64) uint64 {
+	z = (z ^ z>>30) * 0xbf58476d1ce4e5b9
 	z = (z ^ z>>27) * 0x94d049bb133111eb
 	return z ^ z>>31
 }
