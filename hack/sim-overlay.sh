@@ -39,11 +39,11 @@ edit "$std"/runtime/sema.go '/^func internal_sync_nanotime/a if b := getg().bubb
 edit "$std"/runtime/rand.go '/^func rand() uint64/a if getg().bubble != nil { return simRand() }'
 edit "$std"/runtime/select.go 's/cheaprandn(/randn(/'
 edit "$std"/runtime/alg.go 's/bootstrapRand()/simRand()/'
-# A timer draws its number when it is set, and not when it enters the heap. A reused timer may still
-# be in the heap in one run and not in the next, and one draw less would change all later choices.
+# A stopped timer may still be in the heap in one run and not in the next, so neither the number of
+# draws nor the order may depend on that. A timer keeps its first draw, which keeps the heap sorted.
 edit "$std"/runtime/time.go '/^\trand  *uint32/a simDraw uint64'
-edit "$std"/runtime/time.go '/^func (t \*timer) modify(/a if t.isFake { t.simDraw = simRand() }'
-edit "$std"/runtime/time.go 's/t.rand = cheaprand()/t.rand = uint32(simMix(t.simDraw + uint64(t.when)))/'
+edit "$std"/runtime/time.go '/^func (t \*timer) modify(/a if t.isFake { if draw := simRand(); t.simDraw == 0 { t.simDraw = draw } }'
+edit "$std"/runtime/time.go 's/\(tw\|other\)\.timer\.rand/simMix(\1.timer.simDraw + uint64(\1.when))/g'
 # Real time never preempts a goroutine, and goroutines outside the bubble do not reorder it.
 edit "$std"/runtime/proc.go '/^func retake(/a if simSeeded { return 0 }'
 edit "$std"/runtime/proc.go 's/if pp.schedtick%61 == 0/& \&\& !simSeeded/'
