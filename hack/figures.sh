@@ -31,7 +31,8 @@ peers)
   ;;
 io-uring)
   pages=(docs/reference/limits.md) record=$out/docs/reference/figures-io-uring.json
-  mounts=2 args=(--file 256MiB --files 300 --runtime 2s --job-scale 0.25 --tree internal)
+  mounts=2 args=(--file 512MiB --files 300 --runtime 2s --job-scale 0.25 --tree internal)
+  args+=(--job "large,random-writes,names,tree,log")
   ;;
 *) fail "unknown FIGURES \"$FIGURES\": want peers or io-uring" ;;
 esac

@@ -7,19 +7,19 @@ import (
 	"github.com/claudefs/claudefs/perf"
 )
 
-// ratios has the results of the first system, and the speed of each other system relative to it.
+// ratios has the speed of each other system relative to the first. It has no rates, so that it can
+// share a page with the tables of another run.
 func (t tables) ratios(workloads []workload) string {
 	base, others := t.Systems[0], t.Systems[1:]
-	rows := [][]string{{"job", base.Title}}
+	rows := [][]string{{"job"}}
 	for _, s := range others {
 		rows[0] = append(rows[0], s.Title+": speed ratio (range)")
 	}
 	for _, w := range workloads {
-		v, ran := t.result(w, base)
-		if !ran {
+		if _, ran := t.result(w, base); !ran {
 			continue
 		}
-		row := []string{w.title, formatResult(v, w.metric)}
+		row := []string{w.title}
 		for _, s := range others {
 			row = append(row, speedRatio(w.metric, t.row(w, base), t.row(w, s)))
 		}

@@ -12,9 +12,9 @@ func TestRatiosCompareWithinRounds(t *testing.T) {
 	r.Report.Rows[4].Rounds[2][perf.BytesPerSecond] = 3.085e6 // half of the first system's
 	got, err := r.Update(region("ratios"))
 	for _, want := range []string{
-		"| untar a source tree | 6 s | 1.20 (1.20 to 1.20) | 3.00 (3.00 to 3.00) | 24.00 (24.00 to 24.00) |\n",
-		"| write 110 kB files | 1,230,000/s | 0.00 (0.00 to 0.00) | failed | - |\n",
-		"| write a checkpoint | 12.3 MB/s | 1.62 (0.50 to 1.62) |",
+		"| untar a source tree | 1.20 (1.20 to 1.20) | 3.00 (3.00 to 3.00) | 24.00 (24.00 to 24.00) |\n",
+		"| write 110 kB files | 0.00 (0.00 to 0.00) | failed | - |\n",
+		"| write a checkpoint | 1.62 (0.50 to 1.62) |",
 	} {
 		if err != nil || !strings.Contains(got, want) {
 			t.Errorf("got %v and\n%s\nwant\n%s", err, got, want)
