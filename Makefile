@@ -153,7 +153,7 @@ clean: ## remove build outputs
 ##@ Checks of .ci/run, after make test
 
 .PHONY: lint
-lint: deps $(WEB_DEPS) ## go vet, staticcheck and shellcheck on the files added since the first release; checks of the build and the dashboard
+lint: deps $(WEB_DEPS) ## go vet, staticcheck and shellcheck on the files added since the first release; checks of the build and the dashboard (needs Node.js 26)
 	@echo "== lint"
 	@hack/lint.sh
 	@CGO_ENABLED=0 $(GO) tool -modfile=hack/actionlint.mod actionlint .github/workflows/*.yml
@@ -164,7 +164,7 @@ lint: deps $(WEB_DEPS) ## go vet, staticcheck and shellcheck on the files added 
 	@cd $(WEB) && npm run -s check
 
 .PHONY: dashboard-test
-dashboard-test: $(WEB_DEPS) ## run the dashboard's unit tests (installs Node.js)
+dashboard-test: $(WEB_DEPS) ## run the dashboard's unit tests (needs Node.js 26)
 	cd $(WEB) && npm -s test
 
 .PHONY: race
@@ -194,7 +194,7 @@ govulncheck: ## report vulnerable code that the Go packages reach, in modules an
 	tool=$$(CGO_ENABLED=0 $(GO) tool -modfile=hack/govulncheck.mod -n govulncheck); CGO_ENABLED=1 "$$tool" $(PKG)
 
 .PHONY: npm-audit
-npm-audit: ## report vulnerable npm packages in the dashboard's bundle (installs Node.js)
+npm-audit: ## report vulnerable npm packages in the dashboard's bundle (needs Node.js 26)
 	@hack/deps.sh dashboard
 	cd $(WEB) && npm audit --omit=dev
 
@@ -221,7 +221,7 @@ record: deps ## record the unreleased feature level for test/compat, plain and e
 	test/compat/record.sh
 
 .PHONY: dashboard
-dashboard: $(WEB_DEPS) ## format the dashboard's source and rebuild its committed bundle (installs Node.js)
+dashboard: $(WEB_DEPS) ## format the dashboard's source and rebuild its committed bundle (needs Node.js 26)
 	cd $(WEB) && npm run -s format && npm run -s build
 
 .PHONY: deps
@@ -233,7 +233,7 @@ $(WEB_DEPS): $(WEB)/package-lock.json
 	cd $(WEB) && npm ci --include=dev --prefer-offline
 
 .PHONY: deps-browser
-deps-browser: $(WEB_DEPS) ## install Chromium and the npm packages for the dashboard's browser test
+deps-browser: $(WEB_DEPS) ## install Chromium and the npm packages for the dashboard's browser test (needs Node.js 26)
 	@hack/deps.sh browser
 
 .PHONY: deps-vm

@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Installs the Debian packages that the build, the tests and the demo use, and with the
-# word "generate", "programs", "dashboard" or "browser" those for that target of make, too.
+# word "generate", "programs" or "browser" those for that target of make, too.
 # "smb-build" adds what the Samba module's build needs, "smb" also smbd and smbclient, and
 # "smbtorture" also Samba's test suite. "chroot" adds debootstrap.
 # "test" installs only what make test-all uses, and only warns if it lacks root or apt.
 # "go" only checks that Go is installed.
+# "dashboard" only checks for Node.js and npm, which "browser" also needs. Debian's are too old.
 # Looks for the things themselves first and calls apt only for what is missing.
 set -euo pipefail
 # Programs that are unpacked instead of installed. Tests in gateway/nfs and test look here too.
@@ -51,8 +52,6 @@ elif [[ ${1:-} == demo ]]; then
   fi
 elif [[ ${1:-} == programs ]]; then
   needs+=(pgbench:postgresql pgrep:procps)
-elif [[ ${1:-} == dashboard ]]; then
-  needs+=(node:nodejs npm:npm)
 elif [[ ${1:-} == chroot ]]; then
   needs+=(debootstrap:debootstrap)
 elif [[ ${1:-} == browser ]]; then
@@ -75,6 +74,26 @@ elif [[ ${1:-} == smb* ]]; then
   fruit=/usr/lib/$(uname -m)-linux-gnu/samba/vfs/fruit.so
   [[ $1 == smb-build ]] || needs+=(smbclient:smbclient "$fruit:samba-vfs-modules")
 fi
+
+# check_node fails unless npm and the Node.js that the dashboard's package requires are on the PATH.
+check_node() {
+  local want have problem
+  want=$(sed -n 's/^ *"node": ">=\([0-9]*\)".*/\1/p' mgmt/internal/ui/web/package.json)
+  if ! have=$(node --version 2>/dev/null); then
+    problem="node is not on the PATH"
+  elif [[ ! $have =~ ^v([0-9]+) ]] || ((BASH_REMATCH[1] < want)); then
+    problem="$(command -v node) is $have"
+  elif ! command -v npm >/dev/null; then
+    problem="npm is not on the PATH"
+  else
+    return 0
+  fi
+  echo "deps: $problem: install Node.js $want or later, with npm (https://nodejs.org/en/download)" >&2
+  exit 1
+}
+
+[[ ${1:-} != dashboard && ${1:-} != browser ]] || check_node
+[[ ${1:-} != dashboard ]] || exit 0
 
 command -v go >/dev/null || { echo "deps: go is not on the PATH: install Go $(awk '$1 == "go" {print $2}' go.mod) or later (https://go.dev/dl)" >&2; exit 1; }
 [[ ${1:-} != go ]] || exit 0

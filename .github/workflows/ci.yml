@@ -91,6 +91,9 @@ jobs:
         with:
           go-version-file: go.mod
           cache: false # The jobs would share one entry, which the shortest would fill.
+      - uses: actions/setup-node@v7
+        with:
+          node-version-file: mgmt/internal/ui/web/package.json
       - name: Install micromamba, without which the nightly steps skip several suites
         if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
         uses: mamba-org/setup-micromamba@v2
