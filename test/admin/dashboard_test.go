@@ -205,8 +205,9 @@ type browser struct {
 
 func startBrowser(t *testing.T) *browser {
 	chromium, err := exec.LookPath("chromium")
+	node, nodeErr := exec.LookPath("node")
 	_, statErr := os.Stat(filepath.Join(dashboardSource, "node_modules"))
-	if err := errors.Join(err, statErr); err != nil {
+	if err := errors.Join(err, nodeErr, statErr); err != nil {
 		testkit.Missing(t, "%v: run make deps-browser", err)
 	}
 	shots := *dashboardShots
@@ -216,7 +217,7 @@ func startBrowser(t *testing.T) *browser {
 	shots, err = filepath.Abs(shots)
 	must(t, err)
 
-	cmd := exec.Command("node_modules/.bin/jiti", "test/browser.ts", chromium, shots)
+	cmd := exec.Command(node, "test/browser.ts", chromium, shots)
 	cmd.Dir, cmd.Stderr = dashboardSource, harness.LogWriter{T: t}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 	stdin, err := cmd.StdinPipe()

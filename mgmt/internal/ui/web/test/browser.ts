@@ -1,6 +1,6 @@
 // Drives Chromium for TestDashboard in test/admin/dashboard_test.go, which owns the cluster.
 //
-//   jiti test/browser.ts CHROMIUM SCREENSHOT-DIRECTORY
+//   node test/browser.ts CHROMIUM SCREENSHOT-DIRECTORY
 //
 // Each input line is a JSON object with the name of a step and its argument. The output has a line
 // for each: a JSON string with the failure, or an empty one.
@@ -11,10 +11,10 @@ import { inspect } from "node:util";
 
 import { chromium } from "playwright-core";
 
-import { Dashboard, timeoutMS } from "./dashboard";
-import * as faults from "./steps/faults";
-import * as pages from "./steps/pages";
-import * as session from "./steps/session";
+import { Dashboard, timeoutMS } from "./dashboard.ts";
+import * as faults from "./steps/faults.ts";
+import * as pages from "./steps/pages.ts";
+import * as session from "./steps/session.ts";
 
 type Step = (dashboard: Dashboard, argument: string) => Promise<void>;
 const steps = new Map<string, Step>(Object.entries({ ...session, ...pages, ...faults }));

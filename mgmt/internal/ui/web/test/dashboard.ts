@@ -11,12 +11,14 @@ export const timeoutMS = 60_000;
 export class Dashboard {
   /** Console errors, exceptions, alert boxes and requests to other origins. */
   readonly violations: string[] = [];
+  readonly page: Page;
+  private readonly screenshotDir: string;
   private readonly origins = new Set<string>();
 
-  constructor(
-    readonly page: Page,
-    private readonly screenshotDir: string,
-  ) {
+  constructor(page: Page, screenshotDir: string) {
+    this.page = page;
+    this.screenshotDir = screenshotDir;
+
     page.on("console", (message) => {
       // Chromium logs each failed request. Steps provoke API errors and kill the server, and then
       // check the page's reaction.

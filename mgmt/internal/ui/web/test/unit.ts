@@ -3,11 +3,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { toCSV } from "../src/lib/csv";
-import { ago, bytes, duration, percent } from "../src/lib/format";
-import { formatByteLimit, parseByteLimit, parseCountLimit } from "../src/lib/parse";
-import { filterRows, sortRows } from "../src/lib/rows";
-import { printable } from "../src/lib/text";
+import { toCSV } from "../src/lib/csv.ts";
+import { ago, bytes, duration, percent } from "../src/lib/format.ts";
+import { formatByteLimit, parseByteLimit, parseCountLimit } from "../src/lib/parse.ts";
+import { filterRows, sortRows } from "../src/lib/rows.ts";
+import { printable } from "../src/lib/text.ts";
 
 void test("CSV keeps formulas as text and numbers as numbers", () => {
   const cases: [unknown, string][] = [

@@ -32,12 +32,12 @@ export type PostReply<R extends Routes<"post">> = Reply<Operation<R, "post">>;
 type Failure = components["schemas"]["Error"];
 
 export class ApiError extends Error {
-  constructor(
-    /** "offline" means that the request did not reach the API. */
-    readonly code: Failure["code"] | "offline",
-    message: string,
-  ) {
+  /** "offline" means that the request did not reach the API. */
+  readonly code: Failure["code"] | "offline";
+
+  constructor(code: ApiError["code"], message: string) {
     super(message);
+    this.code = code;
   }
 }
 

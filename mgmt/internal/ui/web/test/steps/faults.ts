@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 
-import type { Dashboard } from "../dashboard";
+import type { Dashboard } from "../dashboard.ts";
 
 /** Expects the alert on the page that is already open, and follows it to the next step. */
 export async function nodeDown(d: Dashboard, node: string) {

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
 
-import { eventually, type Dashboard } from "../dashboard";
+import { eventually, type Dashboard } from "../dashboard.ts";
 
 /** The names in /names, as the page must show them. */
 const hostileNames = [

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 
-import { eventually, hasFocus, type Dashboard } from "../dashboard";
+import { eventually, hasFocus, type Dashboard } from "../dashboard.ts";
 
 export async function logInWithForm(d: Dashboard, loginURL: string) {
   const { origin, hash } = new URL(loginURL);

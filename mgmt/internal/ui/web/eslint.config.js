@@ -7,7 +7,7 @@ export default defineConfig(
   { ignores: ["src/api/schema.d.ts"] },
   js.configs.recommended,
   typescript.configs.strictTypeChecked,
-  hooks.configs["recommended-latest"],
+  hooks.configs.flat["recommended-latest"],
   {
     languageOptions: { parserOptions: { projectService: true } },
     rules: {
