@@ -1,7 +1,7 @@
 // The checker of .github/workflows, apart from the product's dependencies. Use with go -modfile.
 module github.com/claudefs/claudefs
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/rhysd/actionlint/cmd/actionlint
 

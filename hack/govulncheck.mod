@@ -1,7 +1,7 @@
 // The scanner of "make govulncheck", apart from the product's dependencies. Use with go -modfile.
 module github.com/claudefs/claudefs
 
-go 1.26.0
+go 1.27.0
 
 tool golang.org/x/vuln/cmd/govulncheck
 

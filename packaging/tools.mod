@@ -1,7 +1,7 @@
 // The tools of "make package", apart from the product's dependencies. Use with go -modfile.
 module github.com/claudefs/claudefs
 
-go 1.26.8
+go 1.27.0
 
 tool (
 	github.com/google/go-licenses/v2

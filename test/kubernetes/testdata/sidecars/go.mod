@@ -1,6 +1,6 @@
 module github.com/claudefs/claudefs/test/kubernetes/sidecars
 
-go 1.26.8
+go 1.27.0
 
 tool (
 	github.com/kubernetes-csi/external-provisioner/v6/cmd/csi-provisioner
