@@ -40,7 +40,7 @@ func TestHelpGroupsEveryFlag(t *testing.T) {
 			if f.Hidden || f.Name == "help" {
 				want = 0
 			}
-			entry := regexp.MustCompile(`(?m)^  (-., |    )--` + f.Name + ` .*  `)
+			entry := regexp.MustCompile(`(?m)^  (-., |    )--` + f.Name + `[ [].*  `)
 			if got := len(entry.FindAllString(grouped, -1)); got != want {
 				t.Errorf("%s --%s is in %d flag groups, want %d", path, f.Name, got, want)
 			}

@@ -1,14 +1,11 @@
 package cli
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"os"
-	"strconv"
 	"strings"
 
-	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/claudefs/claudefs/internal/hostport"
@@ -135,34 +132,4 @@ func readLimited(path string, limit int) ([]byte, error) {
 		err = fmt.Errorf("%s is larger than %s", path, units.Bytes(limit))
 	}
 	return raw, err
-}
-
-// ValueError returns the cause of a failed pflag.FlagSet.Set, for a message that already names the
-// flag. It replaces the errors of strconv, which name Go functions.
-func ValueError(err error) error {
-	var invalid *pflag.InvalidValueError
-	if !errors.As(err, &invalid) {
-		return err
-	}
-	var number *strconv.NumError
-	switch {
-	case !errors.As(err, &number):
-		return invalid.Unwrap()
-	case errors.Is(err, strconv.ErrRange):
-		return fmt.Errorf("invalid value %q: out of range", number.Num)
-	case number.Func == "ParseBool":
-		return fmt.Errorf("invalid value %q: want true or false", number.Num)
-	case number.Func == "ParseFloat":
-		return fmt.Errorf("invalid value %q: want a number", number.Num)
-	}
-	return fmt.Errorf("invalid value %q: want a whole number", number.Num)
-}
-
-// flagError names the flag and the cause once each.
-func flagError(_ *cobra.Command, err error) error {
-	var invalid *pflag.InvalidValueError
-	if errors.As(err, &invalid) {
-		return fmt.Errorf("--%s: %w", invalid.GetFlag().Name, ValueError(err))
-	}
-	return err
 }

@@ -27,6 +27,9 @@ func TestFlagsAcceptTypedInput(t *testing.T) {
 		{"device", `"/a,b"`, `["/a,b"]`},
 		{"depth", "1, 2,", "[1,2]"},
 		{"depth", "many", `tool run: --depth: invalid value "many": want a whole number`},
+		{"count", "1.5", `tool run: --count: invalid value "1.5": want a whole number`},
+		{"port", "70000", `tool run: --port: invalid value "70000": out of range`},
+		{"share", "half", `tool run: --share: invalid value "half": want a number`},
 		{"token", "@" + secret, "s3cret"},
 		{"token", "@" + os.DevNull, "tool run: --token: /dev/null is empty"},
 		{"token", "@/dev/zero", "tool run: --token: /dev/zero is larger than 64KiB"},
@@ -41,6 +44,9 @@ func TestFlagsAcceptTypedInput(t *testing.T) {
 		run.Flags().StringSlice("server", nil, "")
 		run.Flags().StringSlice("device", nil, "")
 		run.Flags().IntSlice("depth", nil, "")
+		run.Flags().Int("count", 0, "")
+		run.Flags().Uint16("port", 0, "")
+		run.Flags().Float64("share", 0, "")
 		for _, name := range []string{"listen", "metrics", "token"} {
 			run.Flags().String(name, "", "")
 		}
