@@ -8,9 +8,10 @@ import (
 )
 
 func TestParse(t *testing.T) {
+	longOptions := "lowerdir=" + strings.Repeat("/layer:", 20000)
 	text := strings.Join([]string{
 		`22 1 252:0 / / rw,relatime shared:1 - ext4 /dev/vda rw`,
-		`90 22 0:42 / /overlay rw - overlay overlay lowerdir=` + strings.Repeat("/layer:", 20000),
+		`90 22 0:42 / /overlay rw - overlay overlay ` + longOptions,
 		`91 22 0:43 / /a\040b\011c\012d\134040 rw,nosuid - fuse.cfs a:1,b:2 rw,user_id=0`,
 		`92 22 0:44 / /truncated rw`,
 		`93 22 0:45 / /tags ro,nodev shared:1 master:2 - fuse.x src\134y rw`,
@@ -20,6 +21,7 @@ func TestParse(t *testing.T) {
 	}, "\n")
 	want := []Mount{
 		{22, "252:0", "/", "ext4", "/dev/vda", "rw", "/", false},
+		{90, "0:42", "/overlay", "overlay", "overlay", longOptions, "/", false},
 		{91, "0:43", "/a b\tc\nd\\040", "fuse.cfs", "a:1,b:2", "rw,user_id=0", "/", false},
 		{93, "0:45", "/tags", "fuse.x", `src\y`, "rw", "/", true},
 		{94, "0:46", "/no-source", "tmpfs", "", "rw", "/", false},
