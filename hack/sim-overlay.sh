@@ -6,7 +6,7 @@ set -euo pipefail
 cd -P "$(dirname "${BASH_SOURCE[0]}")/.."
 
 # Review every edit before you change this.
-reviewed=go1.26
+reviewed=go1.27
 
 unfit() {
   echo "sim: $1. The scripted scenarios of \"make test-all\" do not need the overlay." >&2
@@ -38,7 +38,8 @@ edit "$std"/runtime/sema.go '/^func internal_sync_nanotime/a if b := getg().bubb
 # The seed decides map order, math/rand, select and the order of simultaneous timers.
 edit "$std"/runtime/rand.go '/^func rand() uint64/a if getg().bubble != nil { return simRand() }'
 edit "$std"/runtime/select.go 's/cheaprandn(/randn(/'
-edit "$std"/runtime/alg.go 's/bootstrapRand()/simRand()/'
+# The keys of the maps' hash function are chosen before any seed is known, so they are constants.
+edit "$std"/internal/runtime/maps/runtime_alg.go 's/bootstrapRand()/uint64(i+1) * 0x9e3779b97f4a7c15/'
 # A stopped timer may still be in the heap in one run and not in the next, so neither the number of
 # draws nor the order may depend on that. A timer keeps its first draw, which keeps the heap sorted.
 edit "$std"/runtime/time.go '/^\trand  *uint32/a simDraw uint64'
