@@ -29,7 +29,7 @@ results=$({
   sleep "$seconds"
   step picture dashboard
   step slowPicture slow-operations
-} | (cd mgmt/internal/ui/web && node_modules/.bin/jiti test/browser.ts "$chromium" "$base"))
+} | (cd mgmt/internal/ui/web && node test/browser.ts "$chromium" "$base"))
 [[ $results == $'""\n""\n""' ]] || fail "the browser failed: $results"
 
 # Other ClaudeFS processes on this machine are in other network namespaces.
