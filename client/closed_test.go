@@ -58,8 +58,7 @@ func TestClosedFileCommitStartsWithin50ms(t *testing.T) {
 				closed = append(closed, untar(t, c, dir, fmt.Sprint(ms), []byte("content")))
 				closedAt = append(closedAt, time.Now())
 			}
-			time.Sleep(time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(time.Millisecond)
 			before := committed
 			for committed < len(closed) && cl.attr(closed[committed]).Size > 0 {
 				committed++

@@ -55,8 +55,7 @@ func TestFollowSuiteLogAcrossRuns(t *testing.T) {
 		done := make(chan error)
 		go func() { done <- c.Logs(ctx, "fsx", LogOptions{Follow: true}, &out) }()
 		for _, text := range []string{"first\n", "the second run is longer\n"} {
-			time.Sleep(time.Second + followInterval/2)
-			synctest.Wait()
+			synctest.Sleep(time.Second + followInterval/2)
 			// A file system may give the new file the old one's inode number.
 			must(t, os.RemoveAll(path))
 			must(t, os.WriteFile(path, []byte(text), 0o644))

@@ -215,7 +215,7 @@ func (qr *querier) listSnapshots(q *cfs.Query, a *cfs.Answer) {
 			ID: s.ID, Root: s.Root(), Name: s.Name, Schedule: s.Schedule, CreatedNS: s.CreatedNS, HeldBytes: s.Held, OverdueNS: s.OverdueNS,
 		})
 	}
-	a.Snapshots = withPaths(qr, a, a.Snapshots, func(s *cfs.Snapshot) (cfs.Ino, *string) { return s.Root.Live(), &s.Path })
+	a.Snapshots = qr.withPaths(a, a.Snapshots, func(s *cfs.Snapshot) (cfs.Ino, *string) { return s.Root.Live(), &s.Path })
 }
 
 func (t *tx) setSchedule(op *cfs.Op, _ *cfs.Result) cfs.Kind {
@@ -254,7 +254,7 @@ func (qr *querier) listSchedules(q *cfs.Query, a *cfs.Answer) {
 		a.Schedules = append(a.Schedules, s)
 		return ok
 	})
-	a.Schedules = withPaths(qr, a, a.Schedules, func(s *cfs.Schedule) (cfs.Ino, *string) { return s.Dir, &s.Path })
+	a.Schedules = qr.withPaths(a, a.Schedules, func(s *cfs.Schedule) (cfs.Ino, *string) { return s.Dir, &s.Path })
 }
 
 // UncoveredPath returns the path for which a schedule was set, if its directory has been renamed

@@ -258,13 +258,13 @@ func (qr *querier) listVolumes(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 		}
 		return !a.More && qr.Err() == nil
 	})
-	a.Volumes = withPaths(qr, a, a.Volumes, func(v *cfs.Volume) (cfs.Ino, *string) { return v.Root, &v.Path })
+	a.Volumes = qr.withPaths(a, a.Volumes, func(v *cfs.Volume) (cfs.Ino, *string) { return v.Root, &v.Path })
 	return cfs.KindOK
 }
 
 // withPaths fills in the path of each item. It ends the list early if the paths would not fit in a
 // message.
-func withPaths[T any](t *querier, a *cfs.Answer, items []T, fields func(*T) (dir cfs.Ino, path *string)) []T {
+func (t *querier) withPaths[T any](a *cfs.Answer, items []T, fields func(*T) (dir cfs.Ino, path *string)) []T {
 	size := 0
 	for i := range items {
 		if size > maxListingInline {

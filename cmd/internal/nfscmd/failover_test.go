@@ -97,8 +97,7 @@ func (x *failoverFixture) change(f func()) {
 	x.state.Lock()
 	f()
 	x.state.Unlock()
-	time.Sleep(addressPoll)
-	synctest.Wait()
+	synctest.Sleep(addressPoll)
 }
 
 func (x *failoverFixture) setAddress(present bool) { x.change(func() { x.address = present }) }
@@ -173,8 +172,7 @@ func TestFailoverRetriesWithoutFencing(t *testing.T) {
 		x.change(func() { x.address, x.startErr = true, errFake })
 		x.want(0, errFake, 0)
 		x.change(func() { x.holder, x.startErr = 7, nil })
-		time.Sleep(retryInterval)
-		synctest.Wait()
+		synctest.Sleep(retryInterval)
 		x.want(0, errFenced, 0, 1)
 	})
 }

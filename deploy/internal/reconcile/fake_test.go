@@ -108,8 +108,7 @@ func (c *cloud) with(f func()) {
 
 // run lets time pass, and returns the last status.
 func (c *cloud) run(d time.Duration) (s Status) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 	c.with(func() { s = c.status })
 	return s
 }

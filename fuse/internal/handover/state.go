@@ -160,7 +160,7 @@ type sectionReader struct {
 	err  error
 }
 
-func readSection[T any](r *sectionReader, name string, limit int) []T {
+func (r *sectionReader) readSection[T any](name string, limit int) []T {
 	if r.err != nil {
 		return nil
 	}
@@ -196,14 +196,14 @@ func Decode(b []byte) (*State, error) {
 			s.Version, version)
 	}
 	r := &sectionReader{rest: b[n:]}
-	s.InitRequest = readSection[byte](r, "bytes of the INIT request", maxInitBytes)
-	s.InitReply = readSection[byte](r, "bytes of the INIT reply", maxInitBytes)
-	s.Files = readSection[File](r, "open files", MaxHandles)
-	s.Owners = readSection[Owner](r, "lock owners", maxLockOwners)
-	s.Dirs = readSection[Dir](r, "open directories", MaxHandles)
-	s.Pins = readSection[Pin](r, "passthrough files", MaxPins)
-	s.Sums = readSection[uint64](r, "block hashes", maxSums)
-	s.Locks = readSection[[kernel.LockRequestBytes]byte](r, "lock requests", maxDeferredLocks)
+	s.InitRequest = r.readSection[byte]("bytes of the INIT request", maxInitBytes)
+	s.InitReply = r.readSection[byte]("bytes of the INIT reply", maxInitBytes)
+	s.Files = r.readSection[File]("open files", MaxHandles)
+	s.Owners = r.readSection[Owner]("lock owners", maxLockOwners)
+	s.Dirs = r.readSection[Dir]("open directories", MaxHandles)
+	s.Pins = r.readSection[Pin]("passthrough files", MaxPins)
+	s.Sums = r.readSection[uint64]("block hashes", maxSums)
+	s.Locks = r.readSection[[kernel.LockRequestBytes]byte]("lock requests", maxDeferredLocks)
 	if err = r.err; err == nil && len(r.rest) > 0 {
 		err = fmt.Errorf("%d trailing bytes", len(r.rest))
 	}

@@ -32,7 +32,7 @@ func listGrants(c *clusterCall, _ *empty) (*grantList, error) {
 		g := &grants[i]
 		g.ReadWrite, g.ReadOnly = slices.DeleteFunc(g.ReadWrite, hidden), slices.DeleteFunc(g.ReadOnly, hidden)
 	}
-	grants, err = visible(v, grants, err, func(g *admin.Grant) bool { return v.all || len(g.ReadWrite)+len(g.ReadOnly) > 0 })
+	grants, err = v.visible(grants, err, func(g *admin.Grant) bool { return v.all || len(g.ReadWrite)+len(g.ReadOnly) > 0 })
 	return &grantList{grants}, err
 }
 
@@ -135,7 +135,7 @@ func listOwners(c *clusterCall, in *pathRequest) (*ownerList, error) {
 	v, cred := c.view(), c.call.caller.cred()
 	own := map[string][]uint32{cfs.OwnerUser.String(): {cred.UID}, cfs.OwnerGroup.String(): append([]uint32{cred.GID}, cred.Groups...)}
 	owners, err := c.OwnerUsage(c.ctx, &list.Volumes[i])
-	owners, err = visible(v, owners, err, func(u *admin.OwnerUsage) bool {
+	owners, err = v.visible(owners, err, func(u *admin.OwnerUsage) bool {
 		id, ok := parseOwner(u.Owner)
 		return v.all || ok && (id == cfs.DefaultOwner || slices.Contains(own[u.Kind], id))
 	})

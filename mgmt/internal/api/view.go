@@ -78,7 +78,7 @@ func (v *view) lookUp(dir string) (dirAccess, error) {
 }
 
 // visible returns the items for which keep is true.
-func visible[T any](v *view, items []T, err error, keep func(*T) bool) ([]T, error) {
+func (v *view) visible[T any](items []T, err error, keep func(*T) bool) ([]T, error) {
 	items = slices.DeleteFunc(items, func(item T) bool { return !keep(&item) })
 	return items, cmp.Or(err, v.err)
 }

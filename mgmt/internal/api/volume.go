@@ -15,7 +15,7 @@ type volumeList struct {
 func listVolumes(c *clusterCall, _ *empty) (*volumeList, error) {
 	v := c.view()
 	volumes, err := c.Volumes(c.ctx, "/")
-	volumes, err = visible(v, volumes, err, func(vol *admin.Volume) bool { return v.shows(vol.Path) })
+	volumes, err = v.visible(volumes, err, func(vol *admin.Volume) bool { return v.shows(vol.Path) })
 	return &volumeList{volumes}, err
 }
 
@@ -62,7 +62,7 @@ type listedSnapshot struct {
 func listSnapshots(c *clusterCall, _ *empty) (*snapshotList, error) {
 	v := c.view()
 	snapshots, err := c.Snapshots(c.ctx, "")
-	snapshots, err = visible(v, snapshots, err, func(s *admin.Snapshot) bool { return v.shows(s.Path) && v.lists(s.Path) })
+	snapshots, err = v.visible(snapshots, err, func(s *admin.Snapshot) bool { return v.shows(s.Path) && v.lists(s.Path) })
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ type scheduleList struct {
 func listSchedules(c *clusterCall, _ *empty) (*scheduleList, error) {
 	v := c.view()
 	schedules, err := c.Schedules(c.ctx, "")
-	schedules, err = visible(v, schedules, err, func(s *admin.Schedule) bool { return v.shows(s.Path) && v.lists(s.Path) })
+	schedules, err = v.visible(schedules, err, func(s *admin.Schedule) bool { return v.shows(s.Path) && v.lists(s.Path) })
 	return &scheduleList{schedules}, err
 }
 

@@ -95,7 +95,7 @@ func prewriteBytes(engines int64, dataBytes units.Bytes) int64 {
 }
 
 // addJob appends a job that calls connect and then work, and returns it.
-func addJob[L any](b *Bench, job Job, connect func(context.Context, *jobRun) (L, error), work func(L, context.Context) error) *Job {
+func (b *Bench) addJob[L any](job Job, connect func(context.Context, *jobRun) (L, error), work func(L, context.Context) error) *Job {
 	job.run = func(ctx context.Context, r *jobRun) error {
 		load, err := connect(ctx, r)
 		if err != nil {

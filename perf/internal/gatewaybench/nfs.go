@@ -37,9 +37,9 @@ func NFS(opt Options, ganeshaPath string) (*Bench, error) {
 			b.Jobs = append(b.Jobs, base)
 		}
 		if ganeshaPath != "" {
-			base = addJob(b, Job{Op: op, Engine: "ganesha"}, ganesha(ganeshaPath).connect, work)
+			base = b.addJob(Job{Op: op, Engine: "ganesha"}, ganesha(ganeshaPath).connect, work)
 		}
-		addJob(b, Job{Op: op, Engine: Gateway, Base: base}, connectNFS, work)
+		b.addJob(Job{Op: op, Engine: Gateway, Base: base}, connectNFS, work)
 	}
 	add("write", (*nfsLoad).write, sdkTransfer(true))
 	add("read", (*nfsLoad).read, sdkTransfer(false))

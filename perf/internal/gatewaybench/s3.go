@@ -72,18 +72,18 @@ func S3(opt Options, versitygwPath string, keys, parts int) (*Bench, error) {
 	compare := func(op string, work func(*s3Load, context.Context) error) {
 		var base *Job
 		if versitygwPath != "" {
-			base = addJob(b, Job{Op: op, Engine: "versitygw"}, versitygw(versitygwPath).connect, work)
+			base = b.addJob(Job{Op: op, Engine: "versitygw"}, versitygw(versitygwPath).connect, work)
 		}
-		addJob(b, Job{Op: op, Engine: Gateway, Base: base}, connect, work)
+		b.addJob(Job{Op: op, Engine: Gateway, Base: base}, connect, work)
 	}
 	compare("put", (*s3Load).putLarge)
 	compare("get", (*s3Load).getLarge)
 	compare("put-4k", (*s3Load).putSmall)
 	compare("get-4k", (*s3Load).getSmall)
-	addJob(b, Job{Op: "complete", Engine: Gateway}, connect, (*s3Load).complete)
+	b.addJob(Job{Op: "complete", Engine: Gateway}, connect, (*s3Load).complete)
 	if keys > 0 {
-		addJob(b, Job{Op: ListSmall, Engine: Gateway}, connect, (*s3Load).listSmall)
-		addJob(b, Job{Op: ListLarge, Engine: Gateway}, connect, (*s3Load).listLarge)
+		b.addJob(Job{Op: ListSmall, Engine: Gateway}, connect, (*s3Load).listSmall)
+		b.addJob(Job{Op: ListLarge, Engine: Gateway}, connect, (*s3Load).listLarge)
 	}
 	return b, nil
 }

@@ -54,13 +54,13 @@ func SMB(opt Options, modulePath string, files int) (*Bench, error) {
 	type pair struct{ plain, module *Job }
 	compare := func(op string, dirFiles int, work func(*smbLoad, context.Context) error, bases pair) pair {
 		connect := smbConnector(module, op, dirFiles)
-		plain := addJob(b, Job{Op: op, Engine: enginePlain, Base: bases.plain}, connect, work)
-		return pair{plain, addJob(b, Job{Op: op, Engine: engineModule, Base: cmp.Or(bases.module, plain)}, connect, work)}
+		plain := b.addJob(Job{Op: op, Engine: enginePlain, Base: bases.plain}, connect, work)
+		return pair{plain, b.addJob(Job{Op: op, Engine: engineModule, Base: cmp.Or(bases.module, plain)}, connect, work)}
 	}
 	compare("write", noDir, (*smbLoad).write, pair{})
 	compare("read", noDir, (*smbLoad).read, pair{})
 	// Samba alone cannot clone on a mount.
-	addJob(b, Job{Op: "clone", Engine: engineModule}, smbConnector(module, "clone", noDir), (*smbLoad).clone)
+	b.addJob(Job{Op: "clone", Engine: engineModule}, smbConnector(module, "clone", noDir), (*smbLoad).clone)
 	compare("create-first", files, (*smbLoad).createFirst, pair{})
 	empty := compare("create-empty", 0, (*smbLoad).createSeries, pair{})
 	compare("create-large", files, (*smbLoad).createSeries, empty)

@@ -312,8 +312,7 @@ func TestFileThatNeverRestsDoesNotStarveTheStream(t *testing.T) {
 		for round := range rounds {
 			a.writeBlocks("hot", 0, 1, byte(round))
 			a.sh(fmt.Sprint("write ", round, " x"))
-			time.Sleep(every)
-			synctest.Wait()
+			synctest.Sleep(every)
 			if round >= lagging && b.ino(fmt.Sprint(round-lagging)) == 0 {
 				t.Errorf("marker %d has not arrived in round %d", round-lagging, round)
 				break

@@ -34,7 +34,7 @@ func (f *adminFlags) topCommand() *cobra.Command {
 		if order != "" {
 			return cli.Usage("--sort", "needs --by")
 		}
-		return showSamples(r, rounds, r.Top(r.ctx, interval), printTop)
+		return r.showSamples(rounds, r.Top(r.ctx, interval), printTop)
 	})
 	cmd.Flags().DurationVar(&interval, "interval", 2*time.Second, "length of each sample")
 	cmd.Flags().IntVar(&rounds, "count", 0, "number of samples (default: until interrupted on a terminal, otherwise 1)")
@@ -44,7 +44,7 @@ func (f *adminFlags) topCommand() *cobra.Command {
 }
 
 // showSamples prints a number of samples. On a terminal, each replaces the previous one.
-func showSamples[T any](r *adminRun, rounds int, samples iter.Seq2[T, error], plain func(io.Writer, T) error) error {
+func (r *adminRun) showSamples[T any](rounds int, samples iter.Seq2[T, error], plain func(io.Writer, T) error) error {
 	refresh := !r.JSON && cli.Terminal(r.Stdout) != nil
 	if rounds == 0 && !refresh {
 		rounds = 1
@@ -62,7 +62,8 @@ func showSamples[T any](r *adminRun, rounds int, samples iter.Seq2[T, error], pl
 		if err := r.Print(sample, func(w io.Writer) error { return plain(w, sample) }); err != nil {
 			return err
 		}
-		if shown++; shown == rounds {
+		shown++
+		if shown == rounds {
 			break
 		}
 	}

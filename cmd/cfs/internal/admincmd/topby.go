@@ -34,11 +34,11 @@ func topBy(r *adminRun, by, order string, interval time.Duration, rounds int) er
 	case key == nil:
 		return cli.Usage("--sort", "want ops, read or write, or waiting with --by job")
 	case by == "client":
-		return showSamples(r, rounds, samples, printClients)
+		return r.showSamples(rounds, samples, printClients)
 	case by == "user":
-		return showSamples(r, rounds, samples, printUsers)
+		return r.showSamples(rounds, samples, printUsers)
 	case by == "job":
-		return showSamples(r, rounds, samples, printJobLoads)
+		return r.showSamples(rounds, samples, printJobLoads)
 	}
 	return cli.Usage("--by", "want client, user or job")
 }

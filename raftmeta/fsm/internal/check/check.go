@@ -110,7 +110,7 @@ func (c *checker) has(key []byte) bool {
 }
 
 // lookup reads a record. An invalid one is reported by the check of its own table.
-func lookup[T any](c *checker, key []byte, decode func([]byte) (T, bool)) (rec T, ok bool) {
+func (c *checker) lookup[T any](key []byte, decode func([]byte) (T, bool)) (rec T, ok bool) {
 	v, ok := c.state.Get(key)
 	if !ok {
 		return rec, false
@@ -138,7 +138,7 @@ func (c *checker) strays() {
 func (c *checker) dependents() {
 	c.sized(schema.PrefixTarget, 9, func(k, v []byte) {
 		target, ok := schema.DecodeBytes(v)
-		n, known := lookup(c, schema.InodeKey(schema.InoAt(k, 1)), schema.DecodeInode)
+		n, known := c.lookup(schema.InodeKey(schema.InoAt(k, 1)), schema.DecodeInode)
 		if !ok || !known || n.Mode&cfs.ModeType != cfs.ModeSymlink || n.Size != uint64(len(target)) {
 			c.fault("link target %x does not match a symbolic link", k)
 		}
@@ -151,7 +151,7 @@ func (c *checker) dependents() {
 		}
 		if i := schema.InoAt(k, 1); i != last {
 			last, known = i, c.isQueued(i, schema.XattrMap) != c.has(schema.InodeKey(i))
-			if n, ok := lookup(c, schema.InodeKey(i), schema.DecodeInode); ok && n.Hints&schema.NoXattrs != 0 {
+			if n, ok := c.lookup(schema.InodeKey(i), schema.DecodeInode); ok && n.Hints&schema.NoXattrs != 0 {
 				c.fault("inode %d has extended attributes, but is flagged as having none", i)
 			}
 		}
@@ -250,7 +250,7 @@ func (c *checker) acl(i cfs.Ino, flag uint8, b []byte) {
 		c.fault("inode %d: ACL %x", i, b)
 		return
 	}
-	n, ok := lookup(c, schema.InodeKey(i), schema.DecodeInode)
+	n, ok := c.lookup(schema.InodeKey(i), schema.DecodeInode)
 	if ok && (n.Flags&flag == 0 || flag == schema.HasACL && a.Mode() != n.Mode&0o777 || flag == schema.HasDefaultACL && !n.IsDir()) {
 		c.fault("inode %d: mode %o and flags %d do not match its ACL %x", i, n.Mode, n.Flags, b)
 	}

@@ -61,13 +61,13 @@ func (c *checker) data() {
 		c.recountStripes(stripes)
 	}
 	c.sized(schema.PrefixRelocation, 22, func(k, v []byte) {
-		if s, ok := lookup(c, k[1:], schema.DecodeStripe); !ok || !s.Moved || !schema.DecodeMessage(v, &schema.RelocationRow{}) {
+		if s, ok := c.lookup(k[1:], schema.DecodeStripe); !ok || !s.Moved || !schema.DecodeMessage(v, &schema.RelocationRow{}) {
 			c.fault("relocation %x is invalid or has no stripe", k)
 		}
 	})
 	c.sized(schema.PrefixUnreferenced, 21, func(k, _ []byte) {
 		id := cfs.StripeID{Session: cfs.SessionID(schema.Uint64(k[1:])), Counter: schema.Uint64(k[9:])}
-		if s, ok := lookup(c, schema.StripeKey(cfs.PGID(schema.Uint32(k[17:])), id), schema.DecodeStripe); !ok || s.Refs != 0 {
+		if s, ok := c.lookup(schema.StripeKey(cfs.PGID(schema.Uint32(k[17:])), id), schema.DecodeStripe); !ok || s.Refs != 0 {
 			c.fault("stripe %v of group %d is listed as unreferenced, but is referenced or missing", id, schema.Uint32(k[17:]))
 		}
 	})
@@ -158,7 +158,7 @@ func (c *checker) extents(fn func(reference)) {
 // file starts the check of an extent map.
 func (c *checker) file(ino cfs.Ino, m uint32) *fileCount {
 	f := &fileCount{ino: ino, m: m}
-	if n, ok := lookup(c, schema.InodeKey(ino), schema.DecodeInode); ok && (n.Map == m || n.Cut > 0 && n.HighMap == m) {
+	if n, ok := c.lookup(schema.InodeKey(ino), schema.DecodeInode); ok && (n.Map == m || n.Cut > 0 && n.HighMap == m) {
 		f.node = n
 		if !n.IsRegular() {
 			c.fault("inode %d has extents, but mode %o is not a regular file", ino, n.Mode)
@@ -166,7 +166,7 @@ func (c *checker) file(ino cfs.Ino, m uint32) *fileCount {
 	}
 	var staged schema.Stage
 	if c.anyStaged {
-		staged, _ = lookup(c, schema.StageKey(ino), schema.DecodeStage)
+		staged, _ = c.lookup(schema.StageKey(ino), schema.DecodeStage)
 	}
 	dead := f.node == nil && staged.Map != m || f.node != nil && f.node.Cut > 0 && m == f.node.Map
 	if queued := c.isQueued(ino, m); queued != dead {

@@ -148,7 +148,7 @@ func (c *checker) tallyEntries(s *namespaceTallies) {
 		}
 		dir := schema.InoAt(k, 1)
 		if parent == nil || dir != last {
-			if parent, ok = lookup(c, schema.InodeKey(dir), schema.DecodeInode); !ok || !parent.IsDir() {
+			if parent, ok = c.lookup(schema.InodeKey(dir), schema.DecodeInode); !ok || !parent.IsDir() {
 				c.fault("entry %q: parent inode %d is not a directory", k, dir)
 				parent = &schema.Inode{}
 			}
@@ -220,7 +220,7 @@ func (c *checker) compareLinks(links tally, linkedEnd []byte) {
 		if !links.differs(uint64(i)) {
 			return
 		}
-		if d, ok := lookup(c, schema.DirentKey(l.Dir, l.Name), schema.DecodeDirent); !ok || d.Ino != i {
+		if d, ok := c.lookup(schema.DirentKey(l.Dir, l.Name), schema.DecodeDirent); !ok || d.Ino != i {
 			c.fault("inode %d records the name %q in directory %d, which is not its own", i, l.Name, l.Dir)
 		}
 	}
@@ -238,7 +238,7 @@ func (c *checker) compareLinks(links tally, linkedEnd []byte) {
 		if !links.differs(uint64(d.Ino)) {
 			return
 		}
-		if n, ok := lookup(c, schema.InodeKey(d.Ino), schema.DecodeInode); ok && (n.Link.Dir != dir || n.Link.Name != string(k[9:])) && !c.has(schema.LinkKey(n.Ino, dir, string(k[9:]))) {
+		if n, ok := c.lookup(schema.InodeKey(d.Ino), schema.DecodeInode); ok && (n.Link.Dir != dir || n.Link.Name != string(k[9:])) && !c.has(schema.LinkKey(n.Ino, dir, string(k[9:]))) {
 			c.fault("entry %q is not among the links of inode %d", k, n.Ino)
 		}
 	})

@@ -13,9 +13,9 @@ func (c *checker) countOwners(n *schema.Inode) {
 	if c.counters[schema.OwnerVolumes] == 0 {
 		return
 	}
-	v, _ := lookup(c, schema.VolumeKey(n.Volume), schema.DecodeVolume)
+	v, _ := c.lookup(schema.VolumeKey(n.Volume), schema.DecodeVolume)
 	for _, account := range append(v.ChargedTo, n.Volume) {
-		if next, _ := lookup(c, schema.CountedKey(account), schema.DecodeID); uint64(n.Ino) < next {
+		if next, _ := c.lookup(schema.CountedKey(account), schema.DecodeID); uint64(n.Ino) < next {
 			c.countOwnersIn(account, n)
 		}
 	}

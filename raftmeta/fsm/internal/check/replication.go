@@ -40,7 +40,7 @@ func (c *checker) hasRegister(i cfs.Ino, name string) bool {
 	if name != repl.VolumeXattr {
 		return c.has(schema.XattrKey(i, name))
 	}
-	n, ok := lookup(c, schema.InodeKey(i), schema.DecodeInode)
+	n, ok := c.lookup(schema.InodeKey(i), schema.DecodeInode)
 	return ok && n.IsVolumeRoot
 }
 
@@ -48,7 +48,7 @@ func (c *checker) hasRegister(i cfs.Ino, name string) bool {
 func (c *checker) referentsExist(k, v []byte) bool {
 	switch k[1] {
 	case schema.PairingProvenance:
-		s, ok := lookup(c, k[2:], schema.DecodeStripe)
+		s, ok := c.lookup(k[2:], schema.DecodeStripe)
 		return ok && s.Copied
 	case schema.PairingCopies:
 		var row schema.CopiesRow
@@ -59,7 +59,7 @@ func (c *checker) referentsExist(k, v []byte) bool {
 
 // outbox checks that the rows that are not acknowledged follow each other and add up.
 func (c *checker) outbox() {
-	o, ok := lookup(c, schema.PairingKey(schema.PairingOutbox), schema.DecodeOutbox)
+	o, ok := c.lookup(schema.PairingKey(schema.PairingOutbox), schema.DecodeOutbox)
 	if !ok {
 		o = &schema.Outbox{}
 	}

@@ -59,8 +59,8 @@ func (c *checker) snapshots() {
 func (c *checker) snapshot(s *schema.Snapshot) {
 	count := c.countIn(s.Volume)
 	count.snapshots, count.newest = count.snapshots+1, max(count.newest, s.ID)
-	byName, _ := lookup(c, schema.SnapshotNameKey(s.Dir, s.Name), schema.DecodeID)
-	bySlot, _ := lookup(c, schema.SlotKey(s.Slot), schema.DecodeID)
+	byName, _ := c.lookup(schema.SnapshotNameKey(s.Dir, s.Name), schema.DecodeID)
+	bySlot, _ := c.lookup(schema.SlotKey(s.Slot), schema.DecodeID)
 	if byName != s.ID || bySlot != s.ID || !c.snapshotDirs[s.Dir] {
 		c.fault("snapshot %d (%q) is not indexed, or directory %d is not marked as having it", s.ID, s.Name, s.Dir)
 	}
@@ -122,7 +122,7 @@ func (c *checker) backups() {
 			}
 		case k[1] == schema.BackupParked:
 			id := schema.Uint64(k[2:])
-			s, found := lookup(c, k[10:], schema.DecodeStripe)
+			s, found := c.lookup(k[10:], schema.DecodeStripe)
 			if ok = found && s.Parked && (c.has(schema.BackupKey(id)) || c.has(schema.SubKey(schema.PrefixBackup, schema.BackupDropped, id))); ok {
 				listed++
 				held[id] += uint64(s.Len)

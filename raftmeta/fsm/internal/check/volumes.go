@@ -31,7 +31,7 @@ func (c *checker) extension(n *schema.Inode) {
 	count := c.countIn(n.Volume)
 	count.bytes, count.inodes = count.bytes+n.Stored, count.inodes+1
 	if n.IsVolumeRoot {
-		if v, ok := lookup(c, schema.VolumeKey(n.Volume), schema.DecodeVolume); !ok || v.Root != n.Ino || v.State > cfs.VolumeConverting {
+		if v, ok := c.lookup(schema.VolumeKey(n.Volume), schema.DecodeVolume); !ok || v.Root != n.Ino || v.State > cfs.VolumeConverting {
 			c.fault("inode %d is marked as the root of volume %d, which has another root or none", n.Ino, n.Volume)
 		} else if n.Scratch != (v.ScratchSince != 0) || n.Scratch && !n.IsShared {
 			c.fault("volume %d and its root disagree on whether it is a scratch volume", v.ID)
@@ -49,7 +49,7 @@ func (c *checker) subdirVolume(parent *schema.Inode, i cfs.Ino) {
 	if c.counters[schema.Relabelling] != 0 {
 		return
 	}
-	if n, ok := lookup(c, schema.InodeKey(i), schema.DecodeInode); ok && !n.IsVolumeRoot && n.Volume != parent.Volume {
+	if n, ok := c.lookup(schema.InodeKey(i), schema.DecodeInode); ok && !n.IsVolumeRoot && n.Volume != parent.Volume {
 		c.fault("directory %d is in volume %d, but its parent is in volume %d", n.Ino, n.Volume, parent.Volume)
 	}
 }

@@ -84,7 +84,7 @@ func (t *Table) GrantLayout(c *Client, r LayoutRequest) (_ proto.StateID, access
 func (t *Table) CheckLayout(c *Client, ino cfs.Ino, id proto.StateID) nfsstat.Status {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	l, st := findAs[*Layout](t, c, ino, id)
+	l, st := t.findAs[*Layout](c, ino, id)
 	if st == nfsstat.OK && l.spans[proto.IOModeRW-1] == (Span{}) {
 		return nfsstat.ErrBadIOMode
 	}
@@ -95,7 +95,7 @@ func (t *Table) CheckLayout(c *Client, ino cfs.Ino, id proto.StateID) nfsstat.St
 func (t *Table) ReturnLayout(c *Client, ino cfs.Ino, id proto.StateID, ioMode uint32, returned Span) (_ proto.StateID, remains bool, _ nfsstat.Status) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	l, st := findAs[*Layout](t, c, ino, id)
+	l, st := t.findAs[*Layout](c, ino, id)
 	if st != nfsstat.OK {
 		return id, false, st
 	}

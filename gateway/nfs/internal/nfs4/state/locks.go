@@ -64,7 +64,7 @@ func (t *Table) BeginLock(c *Client, r LockRequest) (l *Lock, st nfsstat.Status)
 	t.checkClusterSession()
 	if r.NewOwner {
 		l, st = t.lockOf(c, &r)
-	} else if l, st = findAs[*Lock](t, c, r.Ino, r.ID); st == nfsstat.OK {
+	} else if l, st = t.findAs[*Lock](c, r.Ino, r.ID); st == nfsstat.OK {
 		st = l.open.checkLock(r.Type)
 	}
 	switch {
@@ -86,7 +86,7 @@ func (o *open) checkLock(typ cfs.LockType) nfsstat.Status {
 
 // lockOf finds or adds the state of a lock owner, and attaches it to the request's open.
 func (t *Table) lockOf(c *Client, r *LockRequest) (*Lock, nfsstat.Status) {
-	o, st := findAs[*open](t, c, r.Ino, r.ID)
+	o, st := t.findAs[*open](c, r.Ino, r.ID)
 	if st == nfsstat.OK {
 		st = o.checkLock(r.Type)
 	}

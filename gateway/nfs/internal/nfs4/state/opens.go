@@ -171,7 +171,7 @@ func (t *Table) holderOf(c *Client, ino cfs.Ino) *holder {
 func (t *Table) Downgrade(c *Client, ino cfs.Ino, id proto.StateID, access, deny proto.Share) (proto.StateID, nfsstat.Status) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	o, st := findAs[*open](t, c, ino, id)
+	o, st := t.findAs[*open](c, ino, id)
 	if st != nfsstat.OK {
 		return id, st
 	}
@@ -187,7 +187,7 @@ func (t *Table) Downgrade(c *Client, ino cfs.Ino, id proto.StateID, access, deny
 func (t *Table) Close(c *Client, ino cfs.Ino, id proto.StateID) ([]*Lock, nfsstat.Status) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	o, st := findAs[*open](t, c, ino, id)
+	o, st := t.findAs[*open](c, ino, id)
 	if st != nfsstat.OK {
 		return nil, st
 	}

@@ -183,7 +183,7 @@ func (t *Table) find(c *Client, ino cfs.Ino, id proto.StateID) (stateful, nfssta
 }
 
 // findAs is like find, but also checks the kind of the state.
-func findAs[T stateful](t *Table, c *Client, ino cfs.Ino, id proto.StateID) (T, nfsstat.Status) {
+func (t *Table) findAs[T stateful](c *Client, ino cfs.Ino, id proto.StateID) (T, nfsstat.Status) {
 	s, st := t.find(c, ino, id)
 	typed, ok := s.(T)
 	if st == nfsstat.OK && !ok {
