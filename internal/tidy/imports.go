@@ -139,7 +139,6 @@ var moduleTable = []module{
 	{"github.com/minio/crc64nvme", []string{"gateway/s3"}, "the default S3 checksum, with SIMD"},
 	{"github.com/cespare/xxhash/v2", []string{"gateway/s3", "fuse/internal/passthrough"}, "an S3 checksum algorithm, and block hashes that outlive a mount's daemon"},
 	{"github.com/zeebo/xxh3", []string{"gateway/s3"}, "two S3 checksum algorithms"},
-	{"github.com/google/uuid", []string{"gateway/s3"}, "multipart upload IDs, which sort by time"},
 	{"github.com/duckdb/duckdb-go/v2", nil, "the SQL engine needs cgo; only cfs-query links it"},
 	{"github.com/container-storage-interface/spec", nil, "the CSI services; only cfs-csi links them"},
 	{"k8s.io/kubelet", nil, "a node plugin's registration; only cfs-csi links it"},

@@ -8,9 +8,9 @@ import (
 	"net/url"
 	"strconv"
 	"time"
+	"uuid"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
-	"github.com/google/uuid"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/s3/internal/checksum"
@@ -81,7 +81,8 @@ type Upload struct {
 // IsID reports whether id has the form of an upload ID. IDs sort by their time of creation.
 func IsID(id string) bool {
 	u, err := uuid.Parse(id)
-	return err == nil && u.Version() == 7 && u.String() == id
+	version := u[6] >> 4 // RFC 9562, section 4.2
+	return err == nil && version == 7 && u.String() == id
 }
 
 func errNoUpload() error { return cfs.E("open upload", cfs.NotFound, nil) }
@@ -89,10 +90,7 @@ func errNoUpload() error { return cfs.E("open upload", cfs.NotFound, nil) }
 // Create starts an upload and returns its ID. If keyspace.IsMissing is true of the error, another
 // call has removed an empty directory at the same time, and the caller tries again.
 func (s Store) Create(ctx context.Context, bucket cfs.Ino, r Record, m keyspace.Metadata) (_ string, err error) {
-	id, err := uuid.NewV7()
-	if err != nil {
-		return "", err
-	}
+	id := uuid.NewV7()
 	a, err := s.areaFor(ctx, bucket)
 	if err != nil {
 		return "", err

@@ -1,6 +1,25 @@
 package uploads
 
-import "testing"
+import (
+	"strings"
+	"testing"
+	"uuid"
+)
+
+func TestIDs(t *testing.T) {
+	const stored = "019b76da-a800-7c3e-9f41-5d2a8e6b07c4" // from January 2026
+	ids := []string{stored, uuid.NewV7().String(), uuid.NewV7().String()}
+	for i, id := range ids {
+		if !IsID(id) || i > 0 && id <= ids[i-1] {
+			t.Errorf("ID %d of %q is invalid or out of order", i, ids)
+		}
+	}
+	for _, id := range []string{"", "..", strings.ToUpper(stored), "{" + stored + "}", strings.ReplaceAll(stored, "-", ""), uuid.NewV4().String()} {
+		if IsID(id) {
+			t.Errorf("IsID(%q) = true", id)
+		}
+	}
+}
 
 func FuzzParseRecord(f *testing.F) {
 	f.Add((&Record{Key: "a b/\xff&", UID: 1<<32 - 1, Algorithm: "SHA1", Type: "COMPOSITE"}).encode())
