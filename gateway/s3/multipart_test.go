@@ -100,6 +100,21 @@ func TestUploadThroughSeveralGateways(t *testing.T) {
 	}
 }
 
+func TestPartOfEndedUploadIsRefused(t *testing.T) {
+	g, ctx := start(t, Config{}), t.Context()
+	b := g.bucket()
+	u, half := g.startUpload(b, "key"), strings.Repeat("x", 20000)
+	inodes := func() uint64 { return value(g.posix.Statfs(ctx)).Inodes }
+	before, c := inodes(), g.dialRaw()
+	in := &awss3.UploadPartInput{Bucket: &b, Key: new("key"), UploadId: &u.id, PartNumber: new(int32(1))}
+	c.request("PUT", value(awss3.NewPresignClient(g.Client).PresignUploadPart(ctx, in)).URL, "Content-Length: 40000\r\n", half)
+	testkit.Eventually(t, "the part has a file", func() bool { return inodes() != before })
+	// This is the state between a completion and its purge.
+	must(t, value(uploads.Store{FS: g.posix}.Open(ctx, value(g.stat(b)).Ino, u.id)).End(ctx))
+	value(c.Write([]byte(half)))
+	c.wantResponse(t, 404, "NoSuchUpload")
+}
+
 // Fault 7: retries of a completion race with each other and with later writes.
 func TestCompletionIsRepeatable(t *testing.T) {
 	g := start(t, Config{})

@@ -215,6 +215,10 @@ func (s *Store) writePart(ctx context.Context, b *keyspace.Bucket, u *uploads.Up
 		return part, err
 	}
 	err = runStep(ctx, func(ctx context.Context) (err error) {
+		// The directory of an upload that ended during the transfer stays until its purge.
+		if err := u.CheckExists(ctx); err != nil {
+			return err
+		}
 		part, err = u.PublishPart(ctx, f, number, digest)
 		return err
 	})
