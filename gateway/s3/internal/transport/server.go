@@ -150,7 +150,10 @@ func rejectMalformed(rc *fasthttp.RequestCtx, err error) {
 func reject(rc *fasthttp.RequestCtx, err s3err.S3Error) {
 	rc.SetStatusCode(err.StatusCode())
 	rc.SetContentType("application/xml")
-	rc.SetBody(err.XMLBody(utils.NewS3RequestID(), utils.NewS3HostID()))
+	requestID, hostID := utils.NewS3RequestID(), utils.NewS3HostID()
+	rc.Response.Header.Set(utils.HeaderAmzRequestID, requestID)
+	rc.Response.Header.Set(utils.HeaderAmzID2, hostID)
+	rc.SetBody(err.XMLBody(requestID, hostID))
 	closeAfterResponse(rc)
 }
 
