@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
@@ -18,17 +19,23 @@ import (
 	"github.com/claudefs/claudefs/gateway/s3/internal/policy"
 )
 
+// managesPolicy reports whether a request is signed and is for a bucket's policy.
+func managesPolicy(rc *fasthttp.RequestCtx) bool {
+	return asksFor(rc, "policy") && accountOf(rc) != "" && requestOf(rc).objectKey == ""
+}
+
 // GetBucketPolicy returns the stored policy to its owner's requests for it, and otherwise the one
 // that versitygw must evaluate.
 func (b *backend) GetBucketPolicy(ctx context.Context, name string) ([]byte, error) {
 	rc := httpOf(ctx)
 	// A policy's conditions may hold secrets. versitygw never shows it to an anonymous caller.
-	manages := asksFor(ctx, "policy") && accountOf(rc) != "" && requestOf(rc).objectKey == ""
+	manages := managesPolicy(rc)
 	if manages {
 		if _, err := call(ctx, name, b.buckets.OpenOwned); err != nil {
 			return nil, err
 		}
 	}
+	adoptFormACL(rc) // versitygw authorizes an anonymous form before it calls GetBucketAcl.
 	document, err := b.getSetting(ctx, name, bucket.Policy, s3err.ErrNoSuchBucketPolicy)
 	if err != nil || manages {
 		return document, err
@@ -64,7 +71,7 @@ func (b *backend) authorize(rc *fasthttp.RequestCtx, action auth.Action, permiss
 	r := requestOf(rc)
 	defer r.checkKey(key)()
 	if utils.ContextKeyPublicBucket.IsSet(r.fiber) {
-		return auth.VerifyPublicAccess(r.fiber, b, action, permission, bucket, key)
+		return auth.VerifyPublicAccess(r.fiber, b, []auth.Action{action}, permission, bucket, key)
 	}
 	return auth.VerifyAccess(r.fiber, b, auth.AccessOptions{
 		Acc: utils.ContextKeyAccount.Get(r.fiber).(auth.Account), Iam: r.server.keys[kindOf(rc)],
@@ -72,7 +79,24 @@ func (b *backend) authorize(rc *fasthttp.RequestCtx, action auth.Action, permiss
 	})
 }
 
-// checkCopySource authorizes the source of a copy. versitygw takes a version for part of its key.
+// policyActions maps the method of a request for a bucket's policy to its action.
+var policyActions = map[string]auth.Action{
+	http.MethodGet: auth.GetBucketPolicyAction, http.MethodPut: auth.PutBucketPolicyAction, http.MethodDelete: auth.DeleteBucketPolicyAction,
+}
+
+// checkPolicyRequest authorizes a signed request for a bucket's policy. versitygw exempts the owner
+// from a Deny of these actions, so the owner's key could remove every restriction on itself.
+func (b *backend) checkPolicyRequest(rc *fasthttp.RequestCtx, bucket string) error {
+	action, ok := policyActions[string(rc.Method())]
+	if !ok || !managesPolicy(rc) {
+		return nil
+	}
+	// authorize names no owner, so the exemption does not apply.
+	return b.authorize(rc, action, auth.PermissionFullControl, bucket, "")
+}
+
+// checkCopySource authorizes the source of a copy. versitygw's own check does not cover the
+// originals of a conflict copy, because checkedKeys returns the destination for it.
 func (b *backend) checkCopySource(rc *fasthttp.RequestCtx, header string) error {
 	bucket, key, _, err := vgwbackend.ParseCopySource(header)
 	if err != nil {
@@ -91,7 +115,7 @@ func (b *backend) checkObjectACL(rc *fasthttp.RequestCtx, bucket, key string) er
 		return nil
 	case types.ObjectCannedACLPublicRead:
 		defer requestOf(rc).checkKey(key)()
-		err := auth.VerifyPublicAccess(requestOf(rc).fiber, b, auth.GetObjectAction, auth.PermissionRead, bucket, key)
+		err := auth.VerifyPublicAccess(requestOf(rc).fiber, b, []auth.Action{auth.GetObjectAction}, auth.PermissionRead, bucket, key)
 		if errors.Is(err, s3err.GetAPIError(s3err.ErrAccessDenied)) {
 			return notImplemented("A public object in a bucket that is not public")
 		}

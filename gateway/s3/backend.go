@@ -3,12 +3,13 @@ package s3
 import (
 	"bytes"
 	"context"
+	"path"
+	"strings"
 
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/versity/versitygw/auth"
 	vgwbackend "github.com/versity/versitygw/backend"
-	"github.com/versity/versitygw/s3api/utils"
 	"github.com/versity/versitygw/s3err"
 	"github.com/versity/versitygw/s3response"
 
@@ -49,15 +50,13 @@ func asksFor(ctx context.Context, subresource string) bool {
 }
 
 func (b *backend) ListBuckets(ctx context.Context, in s3response.ListBucketsInput) (s3response.ListAllMyBucketsResult, error) {
-	out, err := call(ctx, in, b.buckets.List)
-	rc := httpOf(ctx)
-	if region := string(rc.QueryArgs().Peek("bucket-region")); region != "" && region != rc.UserValue(string(utils.ContextKeyRegion)) {
-		out.Buckets.Bucket, out.ContinuationToken = nil, ""
-	}
-	return out, err
+	return call(ctx, in, b.buckets.List)
 }
 
 func (b *backend) CreateBucket(ctx context.Context, in *awss3.CreateBucketInput, acl []byte) error {
+	if err := checkLocation(httpOf(ctx)); err != nil {
+		return err
+	}
 	adoptQueryHeaders(httpOf(ctx))
 	in.ACL = types.BucketCannedACL(httpOf(ctx).Request.Header.Peek(aclHeader))
 	return do(ctx, in, func(ctx context.Context, in *awss3.CreateBucketInput) error { return b.buckets.Create(ctx, in, acl) })
@@ -76,10 +75,25 @@ func (b *backend) DeleteBucket(ctx context.Context, name string) error {
 	})
 }
 
+// leavesBucket reports whether a key would be outside its bucket if its ".." were resolved.
+func leavesBucket(key string) bool {
+	first, _, _ := strings.Cut(path.Clean(key), "/")
+	return first == ".."
+}
+
 func (b *backend) GetBucketAcl(ctx context.Context, in *awss3.GetBucketAclInput) ([]byte, error) {
 	// versitygw reads the ACL for every request, after it has authenticated the caller.
-	adoptQueryHeaders(httpOf(ctx))
-	if httpOf(ctx).IsGet() && (asksFor(ctx, "acl") || asksFor(ctx, "cors") || asksFor(ctx, "ownershipControls")) {
+	rc := httpOf(ctx)
+	if leavesBucket(requestOf(rc).objectKey) {
+		return nil, s3err.GetAPIError(s3err.ErrBadRequest)
+	}
+	adoptQueryHeaders(rc)
+	adoptFormACL(rc)
+	normalizeHeaders(rc)
+	if err := b.checkPolicyRequest(rc, *in.Bucket); err != nil {
+		return nil, err
+	}
+	if rc.IsGet() && (asksFor(ctx, "acl") || asksFor(ctx, "cors") || asksFor(ctx, "ownershipControls")) {
 		if err := do(ctx, *in.Bucket, b.buckets.CheckReadable); err != nil {
 			return nil, err
 		}
@@ -142,29 +156,22 @@ func (b *backend) GetBucketVersioning(context.Context, string) (s3response.GetBu
 }
 
 // GetObjectLockConfiguration is also called for each write, which needs to hear that there is none.
+// A write that asks for a lock is refused.
 func (b *backend) GetObjectLockConfiguration(ctx context.Context, _ string) ([]byte, error) {
-	if asksFor(ctx, "object-lock") {
+	if asksFor(ctx, "object-lock") || asksForLock(httpOf(ctx)) {
 		return nil, s3err.GetAPIError(s3err.ErrNotImplemented)
 	}
 	return nil, s3err.GetAPIError(s3err.ErrObjectLockConfigurationNotFound)
 }
 
-// encodingOf returns the encoding that a listing asks for, which versitygw does not pass on.
-func encodingOf(ctx context.Context) types.EncodingType {
-	return types.EncodingType(httpOf(ctx).QueryArgs().Peek("encoding-type"))
-}
-
 func (b *backend) ListObjects(ctx context.Context, in *awss3.ListObjectsInput) (s3response.ListObjectsResult, error) {
-	in.EncodingType = encodingOf(ctx)
 	return list(ctx, b, auth.ListBucketAction, *in.Bucket, in, b.lister.ListObjects)
 }
 
 func (b *backend) ListObjectsV2(ctx context.Context, in *awss3.ListObjectsV2Input) (s3response.ListObjectsV2Result, error) {
-	in.EncodingType = encodingOf(ctx)
 	return list(ctx, b, auth.ListBucketAction, *in.Bucket, in, b.lister.ListObjectsV2)
 }
 
 func (b *backend) ListObjectVersions(ctx context.Context, in *awss3.ListObjectVersionsInput) (s3response.ListVersionsResult, error) {
-	in.EncodingType = encodingOf(ctx)
 	return list(ctx, b, auth.ListBucketVersionsAction, *in.Bucket, in, b.lister.ListObjectVersions)
 }

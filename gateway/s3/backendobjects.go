@@ -3,22 +3,30 @@ package s3
 import (
 	"cmp"
 	"context"
-	"encoding/xml"
 
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/versity/versitygw/auth"
+	vgwbackend "github.com/versity/versitygw/backend"
 	"github.com/versity/versitygw/s3response"
-
-	"github.com/claudefs/claudefs/gateway/s3/internal/listing"
 )
+
+// StoresDotSegmentKeys makes versitygw pass on keys with "." and "..", which the gateway never
+// resolves: keyspace.CheckKey refuses them. Otherwise one would fail a whole DeleteObjects.
+func (b *backend) StoresDotSegmentKeys() bool { return true }
+
+// ValidateUploadID lets versitygw report a malformed ID before the request's other faults.
+func (b *backend) ValidateUploadID(id string) error { return vgwbackend.ValidateUUIDUploadID(id) }
 
 func (b *backend) PutObject(ctx context.Context, in s3response.PutObjectInput) (s3response.PutObjectOutput, error) {
 	rc := httpOf(ctx)
-	if err := cmp.Or(b.checkForm(rc, *in.Bucket, *in.Key), b.checkObjectACL(rc, *in.Bucket, *in.Key)); err != nil {
+	if err := cmp.Or(checkForm(rc), b.checkObjectACL(rc, *in.Bucket, *in.Key)); err != nil {
 		return s3response.PutObjectOutput{}, err
 	}
 	if rc.IsPut() { // A form's signature does not cover the query.
 		addQueryMetadata(rc, in.Metadata)
+		if err := adoptDecodedLength(rc, in.ContentLength); err != nil {
+			return s3response.PutObjectOutput{}, err
+		}
 	}
 	return callLong(ctx, in, b.objects.PutObject)
 }
@@ -40,12 +48,7 @@ func (b *backend) DeleteObject(ctx context.Context, in *awss3.DeleteObjectInput)
 }
 
 func (b *backend) DeleteObjects(ctx context.Context, in *awss3.DeleteObjectsInput) (s3response.DeleteResult, error) {
-	out, err := callLong(ctx, in, b.objects.DeleteObjects)
-	var options struct{ Quiet bool } // versitygw does not parse it.
-	if xml.Unmarshal(httpOf(ctx).Request.Body(), &options) == nil && options.Quiet {
-		out.Deleted = nil
-	}
-	return out, err
+	return callLong(ctx, in, b.objects.DeleteObjects)
 }
 
 func (b *backend) CreateMultipartUpload(ctx context.Context, in s3response.CreateMultipartUploadInput) (s3response.InitiateMultipartUploadResult, error) {
@@ -57,6 +60,9 @@ func (b *backend) CreateMultipartUpload(ctx context.Context, in s3response.Creat
 }
 
 func (b *backend) UploadPart(ctx context.Context, in *awss3.UploadPartInput) (*awss3.UploadPartOutput, error) {
+	if err := adoptDecodedLength(httpOf(ctx), in.ContentLength); err != nil {
+		return nil, err
+	}
 	return callLong(ctx, in, b.objects.UploadPart)
 }
 
@@ -72,11 +78,7 @@ func (b *backend) ListParts(ctx context.Context, in *awss3.ListPartsInput) (s3re
 }
 
 func (b *backend) ListMultipartUploads(ctx context.Context, in *awss3.ListMultipartUploadsInput) (s3response.ListMultipartUploadsResult, error) {
-	out, err := list(ctx, b, auth.ListBucketMultipartUploadsAction, *in.Bucket, in, b.objects.ListMultipartUploads)
-	if err == nil {
-		err = listing.EncodeUploads(&out, encodingOf(ctx))
-	}
-	return out, err
+	return list(ctx, b, auth.ListBucketMultipartUploadsAction, *in.Bucket, in, b.objects.ListMultipartUploads)
 }
 
 func (b *backend) AbortMultipartUpload(ctx context.Context, in *awss3.AbortMultipartUploadInput) error {
@@ -84,6 +86,9 @@ func (b *backend) AbortMultipartUpload(ctx context.Context, in *awss3.AbortMulti
 }
 
 func (b *backend) CompleteMultipartUpload(ctx context.Context, in *awss3.CompleteMultipartUploadInput) (out s3response.CompleteMultipartUploadResult, version string, _ error) {
+	if requestOf(httpOf(ctx)).ifMatchAny {
+		in.IfMatch = new("*")
+	}
 	out, err := callLong(ctx, in, func(ctx context.Context, in *awss3.CompleteMultipartUploadInput) (_ s3response.CompleteMultipartUploadResult, err error) {
 		out, version, err = b.objects.CompleteMultipartUpload(ctx, in)
 		return out, err

@@ -33,6 +33,9 @@ func checkedKeys(rc *fasthttp.RequestCtx) []string {
 	if r.checkedKey != "" {
 		return []string{r.checkedKey}
 	}
+	if form, ok := formOf(rc); ok {
+		return []string{form.Fields["key"]}
+	}
 	keys := []string{r.objectKey}
 	// An anonymous caller may not delete several objects, so its body stays unread.
 	if rc.IsPost() && rc.QueryArgs().Has("delete") && accountOf(rc) != "" {

@@ -2,6 +2,7 @@ package s3
 
 import (
 	"bytes"
+	"maps"
 	"mime/multipart"
 	"net/http"
 	"testing"
@@ -26,30 +27,71 @@ func TestFormUpload(t *testing.T) {
 		{"denied-signed", "x-amz-meta-a", false, http.StatusForbidden},
 		{"denied-anonymous", "x-amz-meta-a", true, http.StatusForbidden},
 		{"encrypted", "X-Amz-Server-Side-Encryption", false, http.StatusNotImplemented},
+		{"customer-key", "X-Amz-Server-Side-Encryption-Customer-Algorithm", false, http.StatusNotImplemented},
 		{"acl", "acl", false, http.StatusNotImplemented},
 		{"locked", "X-Amz-Object-Lock-Mode", false, http.StatusNotImplemented},
 	} {
-		post, err := awss3.NewPresignClient(user.Client).PresignPostObject(ctx, &awss3.PutObjectInput{Bucket: &b, Key: &tc.key},
-			func(o *awss3.PresignPostOptions) { o.Conditions = []any{map[string]string{tc.field: "value"}} })
-		must(t, err)
-		if tc.anonymous {
-			post.Values = map[string]string{"key": tc.key}
-		}
-		post.Values[tc.field] = "value"
-		var body bytes.Buffer
-		form := multipart.NewWriter(&body)
-		for name, value := range post.Values {
-			must(t, form.WriteField(name, value))
-		}
-		file, err := form.CreateFormFile("file", "name")
-		must(t, err)
-		must(t, errOf(file.Write([]byte("data"))))
-		must(t, form.Close())
-		resp, err := g.http.Post(post.URL, form.FormDataContentType(), &body)
-		must(t, err)
-		resp.Body.Close()
-		if data, _ := g.tryGet(b, tc.key); resp.StatusCode != tc.want || (data == "data") != (tc.want == http.StatusNoContent) {
-			t.Errorf("%s: status %d and content %q, want status %d", tc.key, resp.StatusCode, data, tc.want)
+		status := user.submitForm(b, tc.key, map[string]string{tc.field: "value"}, tc.anonymous)
+		if data, _ := g.tryGet(b, tc.key); status != tc.want || (data == "data") != (tc.want == http.StatusNoContent) {
+			t.Errorf("%s: status %d and content %q, want status %d", tc.key, status, data, tc.want)
 		}
 	}
+}
+
+func TestPolicyAppliesToFormFields(t *testing.T) {
+	g := start(t, Config{})
+	b, user := g.bucket(), g.as(1000, 100)
+	g.chmod(b, 0, 0, 0o777)
+	g.putPolicy(b, `"Effect":"Allow","Action":"s3:Put*","Resource":"ARN/*"`,
+		`"Effect":"Deny","Action":"s3:PutObject","Resource":"ARN/*.env"`,
+		`"Effect":"Deny","Action":"s3:PutObjectTagging","Resource":"ARN/*.txt"`,
+		`"Effect":"Deny","Action":"s3:PutObject","Resource":"ARN/private*","Condition":{"StringNotEquals":{"s3:x-amz-acl":"private"}}`)
+	tagged := map[string]string{"tagging": "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"}
+	for _, tc := range []struct {
+		key    string
+		fields map[string]string
+		want   int
+	}{
+		{"a.env", nil, http.StatusForbidden},
+		{copyOf("a.env"), nil, http.StatusForbidden},
+		{"a.txt", nil, http.StatusNoContent},
+		{"a.txt", tagged, http.StatusForbidden},
+		{copyOf("a.txt"), tagged, http.StatusForbidden},
+		{"tagged", tagged, http.StatusNoContent},
+		{"private", nil, http.StatusForbidden},
+		{"private", map[string]string{"acl": "private"}, http.StatusNoContent},
+		{"held", map[string]string{"x-amz-object-lock-legal-hold": "ON"}, http.StatusNotImplemented},
+	} {
+		for _, anonymous := range []bool{false, true} {
+			if status := user.submitForm(b, tc.key, tc.fields, anonymous); status != tc.want {
+				t.Errorf("%s with %v, anonymous %v: status %d, want %d", tc.key, tc.fields, anonymous, status, tc.want)
+			}
+		}
+	}
+}
+
+// submitForm uploads "data" with a form that has further fields, and returns the response's status.
+func (g *gateway) submitForm(bucket, key string, fields map[string]string, anonymous bool) int {
+	post := value(awss3.NewPresignClient(g.Client).PresignPostObject(g.t.Context(), &awss3.PutObjectInput{Bucket: &bucket, Key: &key},
+		func(o *awss3.PresignPostOptions) {
+			for name, text := range fields {
+				o.Conditions = append(o.Conditions, map[string]string{name: text})
+			}
+		}))
+	if anonymous {
+		post.Values = map[string]string{"key": key}
+	}
+	maps.Copy(post.Values, fields)
+	var body bytes.Buffer
+	form := multipart.NewWriter(&body)
+	for name, text := range post.Values {
+		must(g.t, form.WriteField(name, text))
+	}
+	value(value(form.CreateFormFile("file", "name")).Write([]byte("data")))
+	// A field after the file makes the file shorter than versitygw's estimate.
+	must(g.t, form.WriteField("submit", "Upload"))
+	must(g.t, form.Close())
+	resp := value(g.http.Post(post.URL, form.FormDataContentType(), &body))
+	defer resp.Body.Close()
+	return resp.StatusCode
 }

@@ -1,19 +1,25 @@
 package s3
 
 import (
+	"net/http"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/valyala/fasthttp"
+	"github.com/versity/versitygw/s3api/utils"
+	"github.com/versity/versitygw/s3err"
 
 	"github.com/claudefs/claudefs/gateway/s3/internal/object"
 	"github.com/claudefs/claudefs/gateway/s3/internal/transport"
 )
 
 const (
-	aclHeader  = "x-amz-acl"
-	metaPrefix = "x-amz-meta-"
+	aclHeader       = "x-amz-acl"
+	legalHoldHeader = "x-amz-object-lock-legal-hold"
+	metaPrefix      = "x-amz-meta-"
 	// emptyCRC32 is the checksum that some SDKs put into a presigned URL before the body is known.
 	emptyCRC32 = "AAAAAA=="
 )
@@ -35,6 +41,54 @@ func adoptQueryHeaders(rc *fasthttp.RequestCtx) {
 			rc.Request.Header.SetBytesV(name, value)
 		}
 	}
+}
+
+// dateConditions are the headers that versitygw ignores unless they hold an HTTP date.
+var dateConditions = []string{
+	"If-Modified-Since", "If-Unmodified-Since", "x-amz-copy-source-if-modified-since", "x-amz-copy-source-if-unmodified-since",
+}
+
+// normalizeHeaders rewrites the headers that the gateway supports and that versitygw would ignore
+// or refuse. Like adoptQueryHeaders, it invalidates the signature.
+func normalizeHeaders(rc *fasthttp.RequestCtx) {
+	header := &rc.Request.Header
+	for _, name := range dateConditions {
+		if value := header.Peek(name); len(value) > 0 {
+			if date, err := time.Parse(time.RFC3339, string(value)); err == nil {
+				header.Set(name, date.UTC().Format(http.TimeFormat))
+			}
+		}
+	}
+	if string(header.Peek(legalHoldHeader)) == string(types.ObjectLockLegalHoldStatusOff) {
+		header.Del(legalHoldHeader)
+	}
+	// versitygw refuses this condition in a completion, but passes it on in other writes.
+	if rc.IsPost() && rc.QueryArgs().Has("uploadId") && string(header.Peek(fasthttp.HeaderIfMatch)) == "*" {
+		header.Del(fasthttp.HeaderIfMatch)
+		requestOf(rc).ifMatchAny = true
+	}
+}
+
+// asksForLock reports whether a request has valid headers for object lock.
+func asksForLock(rc *fasthttp.RequestCtx) bool {
+	lock, err := utils.ParsObjectLockHdrs(requestOf(rc).fiber)
+	return err == nil && (lock.ObjectLockMode != "" || lock.LegalHoldStatus != "")
+}
+
+// adoptDecodedLength sets the length of an upload to its x-amz-decoded-content-length, if it has
+// one. versitygw ignores that header unless it decodes the body, which it never does for a
+// presigned URL. The chunk framing would then be stored as data.
+func adoptDecodedLength(rc *fasthttp.RequestCtx, length *int64) error {
+	value := rc.Request.Header.Peek("x-amz-decoded-content-length")
+	if len(value) == 0 {
+		return nil
+	}
+	n, err := strconv.ParseUint(string(value), 10, 63)
+	if err != nil {
+		return s3err.GetAPIError(s3err.ErrInvalidRequest)
+	}
+	*length = int64(n)
+	return nil
 }
 
 // addQueryMetadata adds the user metadata in the query to that from the headers.

@@ -33,9 +33,12 @@ const (
 	largeBufferShare = 4
 	// queueTimeout is how long a request waits for memory before it gets SlowDown.
 	queueTimeout = 10 * time.Second
-	// documentCaller is charged for large documents, because versitygw reads them while it
-	// authenticates their sender. It is not a valid key ID.
+	// documentCaller is charged for large documents, because versitygw reads them before the
+	// backend learns of their sender. It is not a valid key ID.
 	documentCaller = "(documents)"
+	// unverifiedCaller is charged for a signed request while versitygw reads the bucket's CORS
+	// rules, which it does before it verifies the signature.
+	unverifiedCaller = "(unverified)"
 )
 
 // reservation is memory that a request holds until its end. The zero value is none.
@@ -65,8 +68,16 @@ func (r *request) reserveDocument(rc *fasthttp.RequestCtx) (err error) {
 
 // reserveOnce charges the request to its access key. Anonymous callers share one account.
 func (r *request) reserveOnce(rc *fasthttp.RequestCtx) (err error) {
+	caller := r.key.ID
+	if caller == "" && len(credentialOf(rc)) > 0 {
+		caller = unverifiedCaller
+	}
+	if held := r.memory; held.bytes > 0 && held.caller != caller { // The caller has been verified.
+		r.server.memory.Release(held.caller, held.bytes)
+		r.memory = reservation{}
+	}
 	if r.memory.bytes == 0 {
-		r.memory, err = r.reserve(r.key.ID, requestBytes(rc, r.server.cfg.Domain))
+		r.memory, err = r.reserve(caller, requestBytes(rc, r.server.cfg.Domain))
 	}
 	return err
 }

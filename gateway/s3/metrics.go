@@ -65,6 +65,11 @@ func (o *observer) Send(c fiber.Ctx, err error, action string, count int64, _ in
 	}
 }
 
+// SendWithBucket implements versitygw's metrics.Manager. The metrics have no label for the bucket.
+func (o *observer) SendWithBucket(c fiber.Ctx, err error, action string, count int64, status int, _ string) {
+	o.Send(c, err, action, count, status)
+}
+
 // Close implements versitygw's metrics.Manager.
 func (o *observer) Close() {}
 

@@ -182,3 +182,24 @@ func TestBrokenBodiesStoreNothing(t *testing.T) {
 		t.Errorf("the object holds %.20q and the upload has %d parts", got, len(parts))
 	}
 }
+
+// versitygw does not decode the body of a presigned request.
+func TestChunkFramingIsNotStored(t *testing.T) {
+	g := start(t, Config{})
+	b := g.bucket()
+	_, body := withTrailer("data", 8192, checksumOf("CRC32", "data"))
+	req := g.signRaw(http.MethodPut, b+"/key?X-Amz-Expires=600", nil, len(body))
+	req.Header = http.Header{"Content-Encoding": {"aws-chunked"}, "X-Amz-Decoded-Content-Length": {"4"}}
+	key := aws.Credentials{AccessKeyID: g.key.ID, SecretAccessKey: g.key.Secret}
+	signed, header, err := v4.NewSigner().PresignHTTP(t.Context(), key, req, "UNSIGNED-PAYLOAD", "s3", DefaultRegion, time.Now(),
+		func(o *v4.SignerOptions) { o.DisableHeaderHoisting = true })
+	must(t, err)
+	req = value(http.NewRequestWithContext(t.Context(), http.MethodPut, signed, bytes.NewReader(body)))
+	req.Header = header
+	resp := value(g.http.Do(req))
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusBadRequest {
+		t.Errorf("status %d, want 400", resp.StatusCode)
+	}
+	g.wantTree(b)
+}

@@ -2,6 +2,7 @@ package s3
 
 import (
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -33,11 +34,16 @@ func TestPolicyIsEnforcedOrRefused(t *testing.T) {
 		{who + what + `"Resource":"ARN/a*",`, "PUT /%2Ax", allowed},
 		{who + where + `"Action":"s3:GetObject",`, get + "?versionId=null", denied},
 		{who + where + `"Action":"s3:DeleteObject",`, "DELETE /key?versionId=null", denied},
+		{who + where + `"Action":"s3:GetObjectAnnotation",`, get, refused},
+		{who + where + `"Action":"s3:GetIncompleteUpload",`, get, refused},
+		{who + where + `"Action":"s3:ListObject*",`, get, refused},
+		{who + where + `"Action":["s3:List*","s3:GetObject*"],`, get, denied},
 		{who + what + `"Resource":"ARN/key",`, "PUT /copy|x-amz-copy-source:BUCKET/key?versionId=null", denied},
 		{`"Principal":{"AWS":["CFSOTHERSITE22222222","` + user.key.ID + `"]},` + what + where, get, denied},
 		{`"Principal":{"AWS":"uid-1000"},` + what + where, get, denied},
 		{`"Principal":{"AWS":"uid-1001"},` + what + where, get, allowed},
 		{when("IpAddress", "aws:SourceIp", "127.0.0.0/8"), get + "|X-Forwarded-For:192.0.2.1", denied},
+		{when("NotIpAddress", "aws:SourceIp", "192.0.2.1"), get + "|X-Real-IP:192.0.2.1|Forwarded:for=192.0.2.1", denied},
 		{when("NotIpAddress", "aws:SourceIp", "127.0.0.0/8"), get, allowed},
 		{when("Bool", "aws:SecureTransport", "false"), get + "|X-Forwarded-Proto:https", denied},
 		{when("StringEquals", "aws:UserAgent", "a"), get + "|User-Agent:a", denied},
@@ -62,7 +68,7 @@ func TestPolicyIsEnforcedOrRefused(t *testing.T) {
 	} {
 		rows = append(rows, row{when("Numeric"+comparison, "aws:EpochTime", "1"), get, want}, row{when("Date"+comparison, "aws:CurrentTime", "2001-01-01T00:00:00Z"), get, want})
 	}
-	for key := range strings.FieldsSeq("aws:PrincipalArn aws:username aws:userid aws:MultiFactorAuthAge aws:SourceVpc s3:ExistingObjectTag/a") {
+	for key := range strings.FieldsSeq("aws:PrincipalArn aws:username aws:userid aws:MultiFactorAuthAge aws:SourceVpc s3:ExistingObjectTag/a s3:authType s3:signatureAge s3:if-match") {
 		rows = append(rows, row{when("StringEquals", key, "a"), get, refused})
 	}
 	for _, statement := range []string{
@@ -129,6 +135,35 @@ func TestStoredDenyRefusesOnlyWhatItMayCover(t *testing.T) {
 			if got := g.exchange(b, request); !strings.Contains(got, want) {
 				t.Errorf("%s with %s: want %q, got:\n%s", request, c.statement, want, got)
 			}
+		}
+	}
+}
+
+func TestDenyOfPolicyActionsBindsOwner(t *testing.T) {
+	root := start(t, Config{})
+	owner := root.as(1, 1)
+	b := owner.bucket()
+	put := "PUT ?policy|body:" + *policyOf("Deny", "*", "s3:GetObject", b+"/*")
+	requests := map[string]string{"s3:GetBucketPolicy": "GET ?policy", "s3:PutBucketPolicy": put, "s3:DeleteBucketPolicy": "DELETE ?policy"}
+	for denied := range requests {
+		for action, request := range requests {
+			root.putPolicy(b, `"Effect":"Deny","Action":"`+denied+`","Resource":"ARN"`)
+			want := map[bool]string{true: "explicit deny", false: "HTTP/1.1 20"}[action == denied]
+			if got := owner.exchange(b, request); !strings.Contains(got, want) {
+				t.Errorf("%s with a Deny of %s: want %q, got:\n%s", action, denied, want, got)
+			}
+		}
+	}
+}
+
+func TestAllowCoversNullVersion(t *testing.T) {
+	g := start(t, Config{})
+	b := g.bucket()
+	g.putPolicy(b, `"Effect":"Allow","Action":"s3:GetObject","Resource":"ARN/public"`)
+	for key, want := range map[string]int{"public": http.StatusOK, "private": http.StatusForbidden} {
+		g.put(b, key, "data")
+		if status, _ := g.send(http.MethodGet, g.url+"/"+b+"/"+key+"?versionId=null", ""); status != want {
+			t.Errorf("%s: status %d, want %d", key, status, want)
 		}
 	}
 }

@@ -2,12 +2,15 @@ package s3
 
 import (
 	"bytes"
+	"encoding/xml"
 	"io"
 	"log/slog"
 	"sync"
 
+	"github.com/gofiber/fiber/v3"
 	"github.com/valyala/fasthttp"
 	"github.com/versity/versitygw/s3api/utils"
+	"github.com/versity/versitygw/s3err"
 )
 
 const (
@@ -36,11 +39,15 @@ func (a *anyRegion) handle(rc *fasthttp.RequestCtx) {
 		a.handleForm(rc, body)
 		return
 	}
-	credential := rc.Request.Header.Peek(fasthttp.HeaderAuthorization)
-	if len(credential) == 0 {
-		credential = rc.QueryArgs().Peek("X-Amz-Credential")
+	a.router(signedRegion(credentialOf(rc)))(rc)
+}
+
+// credentialOf returns the header or query value that holds a request's credential.
+func credentialOf(rc *fasthttp.RequestCtx) []byte {
+	if header := rc.Request.Header.Peek(fasthttp.HeaderAuthorization); len(header) > 0 {
+		return header
 	}
-	a.router(signedRegion(credential))(rc)
+	return rc.QueryArgs().Peek("X-Amz-Credential")
 }
 
 // handleForm serves a browser's upload, whose credential is in its body.
@@ -95,4 +102,27 @@ func (a *anyRegion) router(region string) fasthttp.RequestHandler {
 	}
 	a.routers[region] = router
 	return router
+}
+
+// allowMissingLocation returns a handler that lets CreateBucket omit its location constraint, which
+// versitygw requires outside DefaultRegion. Its only switch for that also accepts any region in the
+// signature and the constraint, so the handler checks the first, and checkLocation the second.
+func allowMissingLocation(region string) fiber.Handler {
+	return func(c fiber.Ctx) error {
+		rc := c.RequestCtx()
+		if region != DefaultRegion && rc.IsPut() && requestOf(rc).objectKey == "" && signedRegion(credentialOf(rc)) == region {
+			utils.ContextKeyAnyRegion.Set(c, true)
+		}
+		return c.Next()
+	}
+}
+
+// checkLocation refuses a CreateBucket whose location constraint names another region.
+func checkLocation(rc *fasthttp.RequestCtx) error {
+	var config struct{ LocationConstraint *string }
+	_ = xml.Unmarshal(rc.Request.Body(), &config) // versitygw has refused a malformed body.
+	if where := config.LocationConstraint; where != nil && *where != rc.UserValue(string(utils.ContextKeyRegion)) {
+		return s3err.GetInvalidLocationConstraintErr(*where)
+	}
+	return nil
 }

@@ -74,6 +74,22 @@ func TestConfiguredRegionIsRequired(t *testing.T) {
 	}
 }
 
+func TestLocationConstraintIsOptional(t *testing.T) {
+	const region = "eu-west-1"
+	for _, configured := range []string{"", region} {
+		g := start(t, Config{Region: configured})
+		create := func(signed, bucket string, config *types.CreateBucketConfiguration) error {
+			return errOf(g.in(signed).CreateBucket(t.Context(), &awss3.CreateBucketInput{Bucket: &bucket, CreateBucketConfiguration: config}))
+		}
+		must(t, create(region, "plain", nil))
+		must(t, create(region, "tagged", &types.CreateBucketConfiguration{Tags: []types.Tag{{Key: new("a"), Value: new("b")}}}))
+		wantCode(t, create(region, "elsewhere", &types.CreateBucketConfiguration{LocationConstraint: "eu-west-2"}), "InvalidLocationConstraint")
+		if configured != "" {
+			wantCode(t, create("eu-west-2", "elsewhere", nil), "AuthorizationHeaderMalformed")
+		}
+	}
+}
+
 func FuzzSignedRegion(f *testing.F) {
 	f.Add("AWS4-HMAC-SHA256 Credential=ID/20270101/eu-west-1/s3/aws4_request, Signature=0")
 	f.Add("/\r\n/s3/aws4_request")

@@ -38,6 +38,10 @@ type request struct {
 	memory, document reservation
 	// objectKey is read from the path before versitygw replaces that with its decoded form.
 	objectKey string
+	// isUpload is set if the backend reads the body. It too depends on the original path.
+	isUpload bool
+	// ifMatchAny is set if normalizeHeaders has removed the header "If-Match: *".
+	ifMatchAny bool
 	// policyBroadened is set if policy.Effective has broadened a Deny that the request has met.
 	policyBroadened bool
 	// checkedKey is the key that is being authorized, if the gateway and not versitygw has chosen it.
@@ -58,7 +62,7 @@ var traceKinds = map[string]string{
 func (s *Server) admit(c fiber.Ctx) error {
 	rc := c.RequestCtx()
 	r := &request{Context: transport.Context(rc).For(kindOf(rc)), server: s, start: time.Now(), fiber: c}
-	r.objectKey = objectKey(&rc.Request, s.cfg.Domain)
+	r.objectKey, r.isUpload = objectKey(&rc.Request, s.cfg.Domain), transport.IsUpload(rc, s.cfg.Domain)
 	r.trace.Begin(s.cfg.Client.Traces(), 0, r.start)
 	r.trace.Is(traceKinds[c.Method()], 0)
 	rc.SetUserValue(requestKey{}, r)
@@ -78,6 +82,11 @@ func (s *Server) admit(c fiber.Ctx) error {
 	} else {
 		return r.amendResponse(c)
 	}
+	return r.refuse(c, refusal)
+}
+
+// refuse makes an error the response to a request.
+func (r *request) refuse(c fiber.Ctx, refusal s3err.APIError) error {
 	r.err = refusal
 	c.Response().Header.SetContentType(fiber.MIMEApplicationXML)
 	return c.Status(refusal.StatusCode()).Send(refusal.XMLBody(utils.EnsureRequestIDs(c)))
@@ -193,11 +202,11 @@ func kindOf(rc *fasthttp.RequestCtx) contact.Kind {
 // invoke is the part that call and callLong share.
 func invoke[In, Out any](ctx context.Context, in In, method func(context.Context, In) (Out, error)) (out Out, err error) {
 	rc := httpOf(ctx)
+	r := requestOf(rc)
 	// An upload reads the connection itself, and starts the watch when it has all its data.
-	if isChange(rc) && rc.UserValue(string(utils.ContextKeyBodyReader)) == nil {
+	if isChange(rc) && !r.isUpload {
 		transport.WatchHangUp(rc)
 	}
-	r := requestOf(rc)
 	if ctx, err = r.authenticate(rc); err != nil {
 		return out, err
 	}

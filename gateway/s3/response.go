@@ -3,6 +3,7 @@ package s3
 import (
 	"encoding/xml"
 	"errors"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -21,6 +22,12 @@ func (r *request) amendResponse(c fiber.Ctx) error {
 			return sortTags(c)
 		}
 		return nil
+	}
+	// versitygw validates some fields of a form before checkForm can refuse them as unsupported.
+	if form, ok := formOf(c.RequestCtx()); ok && c.Response().StatusCode() == http.StatusBadRequest {
+		if feature := unsupportedInForm(form.Fields); feature != "" {
+			return r.refuse(c, notImplemented(feature))
+		}
 	}
 	if e, ok := errors.AsType[*object.NotModifiedError](r.cause); ok {
 		for name, value := range e.Headers {

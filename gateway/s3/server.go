@@ -114,6 +114,7 @@ func (s *Server) newRouterWith(region string, store *keys.Store) (fasthttp.Reque
 	options := []s3api.Option{
 		s3api.WithQuiet(), s3api.WithHostStyle(s.cfg.Domain),
 		s3api.WithMiddleware("/", s.health), s3api.WithMiddleware("/", s.admit),
+		s3api.WithMiddleware("/", allowMissingLocation(region)),
 		s3api.WithConcurrencyLimiter(0, math.MaxInt32), // Server.admit has the limit.
 	}
 	if s.cfg.ReadOnly {

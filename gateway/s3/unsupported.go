@@ -6,16 +6,14 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/valyala/fasthttp"
-	"github.com/versity/versitygw/s3api/utils"
 	"github.com/versity/versitygw/s3err"
 )
 
 // versitygw ignores the query keys and headers that it does not know, so it would take
-// "DELETE /bucket/key?annotation" for DeleteObject. This file finds such requests.
+// "DELETE /bucket/key?encryption" for DeleteObject. This file finds such requests.
 
 // route is a method, applied to either a bucket or an object.
 type route struct {
@@ -46,8 +44,8 @@ var writeQueries = map[route][][]string{
 	{http.MethodPost, true}:   {{"restore", "versionId"}, {"select", "select-type"}, {"uploadId"}, {"uploads"}},
 }
 
-// unroutedReads lists the subresources for which versitygw would return a listing or the object.
-// A read may have other unknown keys, because links add them to bypass caches.
+// unroutedReads lists unsupported subresources. For most of them, versitygw would return a listing
+// or the object. A read may have other unknown keys, because links add them to bypass caches.
 var unroutedReads = map[route][]string{
 	{http.MethodGet, false}: {
 		"abac", "default-storage-class", "metadataAnnotationTable", "metadataConfiguration",
@@ -108,11 +106,6 @@ func (r route) ignoresCondition(name, value string, keys []string) bool {
 		return !writesObject || r.method == http.MethodDelete
 	case "if-unmodified-since":
 		return true
-	case "x-amz-if-match-size":
-		_, err := strconv.ParseInt(value, 10, 64)
-		return err != nil
-	case "x-amz-if-match-last-modified-time":
-		return utils.ParsePreconditionDateHeader(value) == nil
 	}
 	return false
 }

@@ -18,11 +18,18 @@ import (
 )
 
 // minPassed keeps a suite that stops early from passing.
-const minPassed = 546
+const minPassed = 664
 
 // unsupported matches the tests of versioning, object lock and websites. They must fail with
 // NotImplemented, if they fail.
 var unsupported = regexp.MustCompile(`(?i)version|lock|retention|retain_until|legal_?hold|worm|website`)
+
+// partRefused matches the message of a test that fails because GetPart gets NotImplemented.
+var partRefused = regexp.MustCompile(`NotImplemented|instead got 501`)
+
+// hugeDocument matches the message of a test that fails at its last step, where it declares a
+// document of 1 GiB. The gateway refuses that with its own limit, not with that of the operation.
+var hugeDocument = regexp.MustCompile(`a body declared past the limit: .* got (4194304|MaxMessageLengthExceeded)$`)
 
 // adminTool is in the message of a test that needs versitygw's admin API to create users.
 const adminTool = "./versitygw"
@@ -42,7 +49,60 @@ var differences = map[string]string{
 	"IAM_CreateBucket_empty_owner_header": "calls the admin API",
 	"IAM_CreateBucket_non_existing_user":  "calls the admin API",
 	"ListBuckets_empty_success":           "finds the buckets that failed tests of the admin API have left",
+
+	"HeadObject_not_modified_headers": "creates its bucket with object lock",
+	"GetObject_not_modified_headers":  "creates its bucket with object lock",
+
+	"PutObject_conditional_writes":                anyObject,
+	"CopyObject_conditional_writes":               anyObject,
+	"CopyObject_conditional_writes_precedence":    anyObject,
+	"CompleteMultipartUpload_conditional_writes":  anyObject,
+	"CompleteMultipartUpload_malformed_upload_id": anyObject,
+
+	"HeadObject_conditional_reads_date_formats":     isoDate,
+	"GetObject_conditional_reads_date_formats":      isoDate,
+	"CopyObject_conditional_reads_date_formats":     isoDate,
+	"UploadPartCopy_conditional_reads_date_formats": isoDate,
+
+	"DeleteObject_conditional_non_existing_object": missingObject,
+	"DeleteObjects_conditional":                    missingObject,
+
+	"PutObject_plain_body_with_decoded_length":            decodedLength,
+	"UploadPart_plain_body_with_decoded_length":           decodedLength,
+	"PutObject_plain_stores_aws_chunked_content_encoding": "wants aws-chunked stored as an object's encoding",
+
+	"ListMultipartUploads_next_markers_not_truncated": "wants markers for a next page on the last page",
+
+	"PutBucketPolicy_condition_conditional_write_keys":    conditionKey,
+	"PutBucketPolicy_condition_signature_keys":            conditionKey,
+	"PublicBucket_bucket_policy_condition_signature_keys": conditionKey,
+
+	"PutObject_sse_c_invalid_headers":              otherRefusal,
+	"HeadObject_sse_c_invalid_headers":             otherRefusal,
+	"CopyObject_sse_c_invalid_copy_source_headers": otherRefusal,
+	"PutObject_unsupported_sse_not_implemented":    otherRefusal,
+	"PostObject_object_lock_missing_bucket_config": otherRefusal,
+	"RouterUploadsWithUploadId":                    otherRefusal,
+	"RouterObjectAnnotationNotImplemented":         otherRefusal,
+	"RouterRenameObjectNotImplemented":             otherRefusal,
+	"RouterObjectTorrentMethodNotAllowed":          otherRefusal,
+	"RouterPartMethodNotAllowed":                   otherRefusal,
+
+	"PresignedAuth_absolute_form_userinfo_host": badHost,
+	"PresignedAuth_userinfo_host_header":        badHost,
+	"PresignedAuth_absolute_form_empty_host":    badHost,
 }
+
+// The reasons that several differences share.
+const (
+	anyObject     = "wants a write with If-Match: * refused; the gateway enforces the condition"
+	isoDate       = "wants a condition with an RFC 3339 date ignored; the gateway enforces it"
+	missingObject = "wants NoSuchKey for a missing object; the gateway lets a repeated delete succeed"
+	decodedLength = "wants a wrong x-amz-decoded-content-length ignored, which can store chunk framing as data"
+	conditionKey  = "uses a condition key that the gateway refuses"
+	otherRefusal  = "wants another error for a request that the gateway refuses with NotImplemented"
+	badHost       = "wants another error than BadRequest for a malformed host"
+)
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -111,6 +171,10 @@ func TestVersitygwSuite(t *testing.T) {
 			counts["admin API"]++
 		case unsupported.MatchString(name) && strings.Contains(message, "NotImplemented"):
 			counts["versioning, object lock and websites"]++
+		case strings.HasPrefix(name, "GetPart_") && partRefused.MatchString(message):
+			counts["GetPart"]++
+		case hugeDocument.MatchString(message):
+			counts["limit on documents"]++
 		default:
 			t.Errorf("%s:%s", name, message)
 		}

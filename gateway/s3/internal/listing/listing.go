@@ -5,7 +5,6 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/versity/versitygw/s3response"
@@ -35,55 +34,20 @@ type result struct {
 	prefixes []types.CommonPrefix
 }
 
-// encoding is the way in which a response shows keys.
-type encoding types.EncodingType
-
 // escape percent-encodes all bytes but slashes and unreserved characters.
 func escape(key string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(url.QueryEscape(key), "+", "%20"), "%2F", "/")
 }
 
-// of returns key for a response, or nil if it is empty.
-func (e encoding) of(key string) *string {
-	if key == "" {
+// optional returns nil for an empty element, which a response leaves out.
+func optional(text string) *string {
+	if text == "" {
 		return nil
 	}
-	if e != "" {
-		key = escape(key)
-	}
-	return &key
+	return &text
 }
 
-// orEmpty is like of, for an element that a response always has.
-func (e encoding) orEmpty(key string) *string { return new(aws.ToString(e.of(key))) }
-
-func (e encoding) check() error {
-	if e != "" && e != encoding(types.EncodingTypeUrl) {
-		return keyspace.BadRequest("InvalidArgument", "The encoding type must be url.")
-	}
-	return nil
-}
-
-// EncodeUploads encodes the keys in a listing of multipart uploads.
-func EncodeUploads(r *s3response.ListMultipartUploadsResult, t types.EncodingType) error {
-	keys := []*string{&r.Prefix, &r.Delimiter, &r.KeyMarker, &r.NextKeyMarker}
-	for i := range r.Uploads {
-		keys = append(keys, &r.Uploads[i].Key)
-	}
-	for i := range r.CommonPrefixes {
-		keys = append(keys, &r.CommonPrefixes[i].Prefix)
-	}
-	for _, key := range keys {
-		*key = *encoding(t).orEmpty(*key)
-	}
-	r.EncodingType = string(t)
-	return encoding(t).check()
-}
-
-func (l *Lister) list(ctx context.Context, bucket *string, q query, enc encoding, withOwner bool) (r result, _ error) {
-	if err := enc.check(); err != nil {
-		return r, err
-	}
+func (l *Lister) list(ctx context.Context, bucket *string, q query, withOwner bool) (r result, _ error) {
 	b, err := keyspace.OpenBucket(ctx, l.fs, *bucket)
 	if err != nil {
 		return r, err
@@ -94,11 +58,11 @@ func (l *Lister) list(ctx context.Context, bucket *string, q query, enc encoding
 	for _, it := range r.items {
 		e := it.object
 		if e == nil {
-			r.prefixes = append(r.prefixes, types.CommonPrefix{Prefix: enc.of(it.key)})
+			r.prefixes = append(r.prefixes, types.CommonPrefix{Prefix: new(it.key)})
 			continue
 		}
 		o := s3response.Object{
-			Key: enc.of(it.key), ETag: &e.Digest.ETag, Size: new(e.Size()), LastModified: new(e.ModTime()),
+			Key: new(it.key), ETag: &e.Digest.ETag, Size: new(e.Size()), LastModified: new(e.ModTime()),
 			StorageClass: types.ObjectStorageClassStandard,
 		}
 		if sum := e.Digest.Checksum; sum.Algorithm != "" {
@@ -114,12 +78,12 @@ func (l *Lister) list(ctx context.Context, bucket *string, q query, enc encoding
 
 // ListObjects returns a page of a bucket's keys.
 func (l *Lister) ListObjects(ctx context.Context, in *s3.ListObjectsInput) (s3response.ListObjectsResult, error) {
-	q, enc := query{*in.Prefix, *in.Delimiter, *in.Marker, int(*in.MaxKeys)}, encoding(in.EncodingType)
-	r, err := l.list(ctx, in.Bucket, q, enc, true)
+	q := query{*in.Prefix, *in.Delimiter, *in.Marker, int(*in.MaxKeys)}
+	r, err := l.list(ctx, in.Bucket, q, true)
 	return s3response.ListObjectsResult{
-		Name: in.Bucket, Prefix: enc.orEmpty(q.prefix), Delimiter: enc.of(q.delimiter), MaxKeys: in.MaxKeys,
-		Marker: enc.orEmpty(q.after), NextMarker: enc.of(r.next()), IsTruncated: &r.truncated,
-		Contents: r.objects, CommonPrefixes: r.prefixes, EncodingType: in.EncodingType,
+		Name: in.Bucket, Prefix: &q.prefix, Delimiter: optional(q.delimiter), MaxKeys: in.MaxKeys,
+		Marker: &q.after, NextMarker: optional(r.next()), IsTruncated: &r.truncated,
+		Contents: r.objects, CommonPrefixes: r.prefixes,
 	}, err
 }
 
@@ -130,25 +94,25 @@ func (l *Lister) ListObjectsV2(ctx context.Context, in *s3.ListObjectsV2Input) (
 	if err != nil {
 		return s3response.ListObjectsV2Result{}, keyspace.BadRequest("InvalidArgument", "The continuation token is invalid.")
 	}
-	q, enc := query{*in.Prefix, *in.Delimiter, max(after, *in.StartAfter), int(*in.MaxKeys)}, encoding(in.EncodingType)
-	r, err := l.list(ctx, in.Bucket, q, enc, *in.FetchOwner)
+	q := query{*in.Prefix, *in.Delimiter, max(after, *in.StartAfter), int(*in.MaxKeys)}
+	r, err := l.list(ctx, in.Bucket, q, *in.FetchOwner)
 	return s3response.ListObjectsV2Result{
-		Name: in.Bucket, Prefix: enc.orEmpty(q.prefix), Delimiter: enc.of(q.delimiter), MaxKeys: in.MaxKeys,
-		StartAfter: enc.of(*in.StartAfter), ContinuationToken: encoding("").of(*in.ContinuationToken),
-		NextContinuationToken: encoding(types.EncodingTypeUrl).of(r.next()), IsTruncated: &r.truncated,
-		KeyCount: new(int32(len(r.items))), Contents: r.objects, CommonPrefixes: r.prefixes, EncodingType: in.EncodingType,
+		Name: in.Bucket, Prefix: &q.prefix, Delimiter: optional(q.delimiter), MaxKeys: in.MaxKeys,
+		StartAfter: optional(*in.StartAfter), ContinuationToken: optional(*in.ContinuationToken),
+		NextContinuationToken: optional(escape(r.next())), IsTruncated: &r.truncated,
+		KeyCount: new(int32(len(r.items))), Contents: r.objects, CommonPrefixes: r.prefixes,
 	}, err
 }
 
 // ListObjectVersions lists each object as its only version, as AWS does for a bucket that has never
 // had versioning. Tools use it to empty a bucket.
 func (l *Lister) ListObjectVersions(ctx context.Context, in *s3.ListObjectVersionsInput) (s3response.ListVersionsResult, error) {
-	q, enc := query{*in.Prefix, *in.Delimiter, *in.KeyMarker, int(*in.MaxKeys)}, encoding(in.EncodingType)
-	r, err := l.list(ctx, in.Bucket, q, enc, true)
+	q := query{*in.Prefix, *in.Delimiter, *in.KeyMarker, int(*in.MaxKeys)}
+	r, err := l.list(ctx, in.Bucket, q, true)
 	out := s3response.ListVersionsResult{
-		Name: in.Bucket, Prefix: enc.orEmpty(q.prefix), Delimiter: enc.of(q.delimiter), MaxKeys: in.MaxKeys,
-		KeyMarker: enc.orEmpty(q.after), VersionIdMarker: in.VersionIdMarker, NextKeyMarker: enc.of(r.next()),
-		IsTruncated: &r.truncated, CommonPrefixes: r.prefixes, EncodingType: in.EncodingType,
+		Name: in.Bucket, Prefix: &q.prefix, Delimiter: optional(q.delimiter), MaxKeys: in.MaxKeys,
+		KeyMarker: &q.after, VersionIdMarker: in.VersionIdMarker, NextKeyMarker: optional(r.next()),
+		IsTruncated: &r.truncated, CommonPrefixes: r.prefixes,
 	}
 	if r.truncated {
 		out.NextVersionIdMarker = new(nullVersion)

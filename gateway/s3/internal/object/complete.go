@@ -37,7 +37,7 @@ func (s *Store) CompleteMultipartUpload(ctx context.Context, in *s3.CompleteMult
 	if err != nil {
 		return out, "", err
 	}
-	etag, err := multipartETag(in.MultipartUpload.Parts)
+	etag, err := multipartETag(aws.ToString(in.UploadId), in.MultipartUpload.Parts)
 	if err != nil {
 		return out, "", err
 	}
@@ -166,7 +166,7 @@ func checkMayComplete(ctx context.Context, b *keyspace.Bucket, u *uploads.Upload
 }
 
 // multipartETag validates the form of a list of parts and returns the ETag of their object.
-func multipartETag(parts []types.CompletedPart) (string, error) {
+func multipartETag(uploadID string, parts []types.CompletedPart) (string, error) {
 	var last int32
 	for _, p := range parts {
 		switch {
@@ -175,11 +175,11 @@ func multipartETag(parts []types.CompletedPart) (string, error) {
 		case *p.PartNumber < 1:
 			return "", s3err.GetInvalidArgumentErr(s3err.InvalidArgCompleteMpPartNumber, strconv.Itoa(int(*p.PartNumber)))
 		case *p.PartNumber <= last:
-			return "", s3err.GetAPIError(s3err.ErrInvalidPartOrder)
+			return "", s3err.GetInvalidPartOrderErr(uploadID)
 		}
 		last = *p.PartNumber
 	}
-	return backend.ComputeMultipartETagFromPartETags(parts)
+	return backend.ComputeMultipartETagFromPartETags(uploadID, parts)
 }
 
 // selectParts returns the stored parts that a request lists.

@@ -34,10 +34,13 @@ func (s *Store) openCopySource(ctx context.Context, header, expectedOwner *strin
 	return b, key, err
 }
 
-// withSource opens an object and calls use. It starts over if either loses a race.
+// withSource opens the source of a copy and calls use. It starts over if either loses a race.
 func (s *Store) withSource(ctx context.Context, b *keyspace.Bucket, key string, c backend.PreConditions, use func(*source) error) error {
 	return retry(ctx, b, func() error {
-		src, err := describe(ctx, b, key, c)
+		src, err := describe(ctx, b, key, backend.PreConditions{})
+		if err == nil {
+			err = backend.EvaluateCopySourcePreconditions(src.Digest.ETag, src.ModTime(), c)
+		}
 		if err == nil {
 			err = src.openData(ctx, b)
 		}
@@ -97,7 +100,7 @@ func (s *Store) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (
 	if err != nil {
 		return out, err
 	}
-	d := destination{b, aws.ToString(in.Key), optionsOf(ctx).Conditions.guard(), optionsOf(ctx).Private}
+	d := destination{b, aws.ToString(in.Key), Conditions{in.IfMatch, in.IfNoneMatch}.guard(), optionsOf(ctx).Private}
 	from, key, err := s.openCopySource(ctx, in.CopySource, in.ExpectedSourceBucketOwner)
 	if err != nil {
 		return out, err

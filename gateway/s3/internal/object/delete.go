@@ -64,9 +64,6 @@ func (s *Store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (o
 		return out, err
 	}
 	objects := in.Delete.Objects
-	if len(objects) > maxPage {
-		return out, keyspace.BadRequest("MalformedXML", "One request can delete at most %d objects.", maxPage)
-	}
 	paths, errs := make([]*keyspace.Path, len(objects)), make([]error, len(objects))
 	g, refused := errgroup.WithContext(ctx)
 	g.SetLimit(maxConcurrentDeletes)
@@ -177,7 +174,6 @@ func remove(ctx context.Context, b *keyspace.Bucket, key string, c deleteConditi
 }
 
 func checkDelete(e *keyspace.Entry, c deleteConditions) error {
-	c.IfMatch = matchValue(c.IfMatch, e.Digest.ETag)
 	return backend.EvaluateObjectDeletePreconditions(e.Digest.ETag, e.ModTime(), e.Size(), c)
 }
 

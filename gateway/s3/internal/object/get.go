@@ -187,7 +187,7 @@ func (s *Store) GetObjectAttributes(ctx context.Context, in *s3.GetObjectAttribu
 		sum.SetField(out.Checksum)
 	}
 	if count := src.Digest.Parts.Count(); count > 0 {
-		page := &s3response.ObjectParts{PartNumberMarker: after, MaxParts: pageSize(in.MaxParts)}
+		page := &s3response.ObjectParts{PartNumberMarker: after, MaxParts: pageSize(in.MaxParts), PartsCount: new(int32(count))}
 		for i := after; i < count && len(page.Parts) < page.MaxParts; i++ {
 			_, size := src.Digest.Parts.Range(i)
 			page.Parts = append(page.Parts, types.ObjectPart{PartNumber: new(int32(i + 1)), Size: new(int64(size))})

@@ -22,12 +22,8 @@ const (
 	redirectLocation   = "X-Amz-Website-Redirect-Location"
 )
 
-const (
-	// defaultContentType is not stored, so most objects need no extended attribute.
-	defaultContentType = "binary/octet-stream"
-	// maxTags is S3's limit on the tags of an object.
-	maxTags = 10
-)
+// defaultContentType is not stored, so most objects need no extended attribute.
+const defaultContentType = "binary/octet-stream"
 
 // storedHeaders returns the headers that are stored with an object, by name.
 func storedHeaders(cache, disposition, encoding, language, mediaType, expiry, redirect *string) map[string]*string {
@@ -54,9 +50,6 @@ func (r metadataRequest) parse() (keyspace.Metadata, error) {
 	tags, err := backend.ParseObjectTags(aws.ToString(r.tagging))
 	if err != nil {
 		return keyspace.Metadata{}, err
-	}
-	if len(tags) > maxTags {
-		return keyspace.Metadata{}, keyspace.BadRequest("BadRequest", "An object cannot have more than %d tags.", maxTags)
 	}
 	m := keyspace.Metadata{Headers: keyspace.Pairs{}, User: r.user, Tags: tags}
 	for name, p := range r.headers {

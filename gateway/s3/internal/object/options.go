@@ -8,7 +8,7 @@ type Options struct {
 	Private bool
 	// IfRange is the If-Range header of a read.
 	IfRange string
-	// Conditions apply to the destination of a copy, and to the key of a new multipart upload.
+	// Conditions apply to the key of a new multipart upload.
 	Conditions Conditions
 	// Received, if set, is called when the data of an upload has been read.
 	Received func()

@@ -6,7 +6,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"time"
 
 	"github.com/versity/versitygw/backend"
 	"github.com/versity/versitygw/s3err"
@@ -39,9 +38,6 @@ func describe(ctx context.Context, b *keyspace.Bucket, key string, c backend.Pre
 	}
 	if err := b.FS.Access(ctx, b.Cred, entry.Attr.Ino, perm.Read); err != nil {
 		return nil, vanished(err)
-	}
-	if c.IfUnmodeSince != nil { // The library takes an equal time for a modification.
-		c.IfUnmodeSince = new(c.IfUnmodeSince.Add(time.Nanosecond))
 	}
 	unmet := backend.EvaluatePreconditions(entry.Digest.ETag, entry.ModTime(), c)
 	if unmet != nil && !errors.Is(unmet, s3err.GetAPIError(s3err.ErrNotModified)) {

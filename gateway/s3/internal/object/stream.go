@@ -192,7 +192,7 @@ func (s *Store) receiveInto(ctx context.Context, p payload, h *hasher, write fun
 		received()
 	}
 	// A form's file has its own terminator, and its length is only an estimate.
-	_, isForm := p.body.(utils.MpFileReader)
+	_, isForm := p.body.(*utils.ContentLengthRangeReader)
 	switch want := p.checksum; {
 	case errors.Is(err, io.ErrUnexpectedEOF) || err == nil && int64(h.sizeBytes) < p.sizeBytes && !isForm:
 		return s3err.GetAPIError(s3err.ErrIncompleteBody)

@@ -14,10 +14,25 @@ import (
 	"github.com/versity/versitygw/auth"
 )
 
-// conditionKeys lists the keys that versitygw takes from a request, in lower case.
+// conditionKeys lists the supported keys that versitygw takes from a request, in lower case. It
+// also takes s3:authType, s3:signatureAge, s3:if-match and s3:if-none-match, which gateways of
+// older releases cannot enforce.
 var conditionKeys = []string{
 	"aws:currenttime", "aws:epochtime", "aws:referer", "aws:securetransport", "aws:sourceip", "aws:useragent",
 	"s3:delimiter", "s3:max-keys", "s3:prefix", "s3:versionid", "s3:x-amz-acl",
+}
+
+// refusedActions lists actions that versitygw accepts for operations that the gateway lacks. A
+// gateway of an older release cannot parse a policy that names one, and fails every request.
+var refusedActions = []auth.Action{
+	auth.GetIncompleteUploadAction, auth.GetObjectAnnotationAction, auth.PutObjectAnnotationAction,
+	auth.DeleteObjectAnnotationAction, auth.ListObjectAnnotationsAction,
+}
+
+// similarActions lists actions that a useful wildcard may match along with refusedActions.
+var similarActions = []auth.Action{
+	auth.GetObjectAction, auth.GetObjectVersionAction, auth.GetObjectAttributesAction, auth.PutObjectAction,
+	auth.PutObjectAclAction, auth.DeleteObjectAction, auth.AbortMultipartUploadAction, auth.ListBucketVersionsAction,
 }
 
 // elements lists the members of a statement that select requests.
@@ -85,6 +100,12 @@ func Check(document []byte, bucket string) error {
 		s, err := parseStatement(raw)
 		if err != nil {
 			return err
+		}
+		for _, pattern := range values(s["action"]) {
+			matches := func(a auth.Action) bool { return a.Match(auth.Action(pattern)) }
+			if slices.ContainsFunc(refusedActions, matches) && !slices.ContainsFunc(similarActions, matches) {
+				return fmt.Errorf("the action %s is not supported", pattern)
+			}
 		}
 		for _, resource := range values(s["resource"]) {
 			if rest := strings.TrimPrefix(resource, auth.ResourceArnPrefix+bucket); rest != "" && !strings.ContainsAny(rest[:1], "/*?") {

@@ -45,7 +45,7 @@ func Effective(document []byte, bucket string, keys ...string) (_ []byte, broade
 		}
 		actions, resources := values(s["action"]), values(s["resource"])
 		for plain, versioned := range versionActions {
-			if !allows && slices.ContainsFunc(actions, func(a string) bool { return plain.Match(auth.Action(a)) }) {
+			if slices.ContainsFunc(actions, func(a string) bool { return plain.Match(auth.Action(a)) }) {
 				actions = append(actions, string(versioned))
 			}
 		}

@@ -95,8 +95,7 @@ func (b *body) Read(p []byte) (n int, err error) {
 }
 
 // finish reports whether the body has been read to its end, so that the next request can follow.
-// versitygw drains only bodies of known length, and stops reading an aws-chunked body at its
-// trailer, before the last HTTP chunk.
+// A handler may stop reading an aws-chunked body at its trailer, before the last HTTP chunk.
 func (b *body) finish(rc *fasthttp.RequestCtx) bool {
 	switch {
 	case b == nil || b.err == io.EOF || rc.RequestBodyStream() == nil:
