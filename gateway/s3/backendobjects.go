@@ -48,7 +48,7 @@ func (b *backend) DeleteObject(ctx context.Context, in *awss3.DeleteObjectInput)
 }
 
 func (b *backend) DeleteObjects(ctx context.Context, in *awss3.DeleteObjectsInput) (s3response.DeleteResult, error) {
-	return callLong(ctx, in, b.objects.DeleteObjects)
+	return invoke(ctx, in, b.objects.DeleteObjects) // It starts all of its steps itself.
 }
 
 func (b *backend) CreateMultipartUpload(ctx context.Context, in s3response.CreateMultipartUploadInput) (s3response.InitiateMultipartUploadResult, error) {

@@ -38,7 +38,7 @@ func checkedKeys(rc *fasthttp.RequestCtx) []string {
 	}
 	keys := []string{r.objectKey}
 	// An anonymous caller may not delete several objects, so its body stays unread.
-	if rc.IsPost() && rc.QueryArgs().Has("delete") && accountOf(rc) != "" {
+	if isBatch(rc) && accountOf(rc) != "" {
 		var batch s3response.DeleteObjects
 		_ = xml.Unmarshal(r.fiber.BodyRaw(), &batch) // versitygw has refused a malformed body.
 		for _, o := range batch.Objects {

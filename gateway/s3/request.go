@@ -166,11 +166,13 @@ func ownerID(ctx context.Context, uid uint32) string {
 func call[In, Out any](ctx context.Context, in In, method func(context.Context, In) (Out, error)) (Out, error) {
 	rc := httpOf(ctx)
 	return invoke(ctx, in, func(ctx context.Context, in In) (Out, error) {
-		if isChange(rc) {
-			var cancel context.CancelFunc
-			ctx, cancel = contact.WithDeadline(ctx, transport.LastRead(rc))
+		switch {
+		case isBatch(rc):
+			return inStep(ctx, contact.BatchStep, in, method)
+		case isChange(rc):
+			ctx, cancel := contact.WithDeadline(ctx, transport.LastRead(rc))
 			defer cancel()
-			return inStep(ctx, in, method)
+			return inStep(ctx, contact.Step, in, method)
 		}
 		return method(ctx, in)
 	})
@@ -179,11 +181,14 @@ func call[In, Out any](ctx context.Context, in In, method func(context.Context, 
 // callLong is like call, for a change whose duration depends on the amount of data. It goes on
 // while its client is connected. A transfer ends its first step, and it starts the others itself.
 func callLong[In, Out any](ctx context.Context, in In, method func(context.Context, In) (Out, error)) (Out, error) {
-	return invoke(ctx, in, func(ctx context.Context, in In) (Out, error) { return inStep(ctx, in, method) })
+	return invoke(ctx, in, func(ctx context.Context, in In) (Out, error) { return inStep(ctx, contact.Step, in, method) })
 }
 
-func inStep[In, Out any](ctx context.Context, in In, method func(context.Context, In) (Out, error)) (out Out, _ error) {
-	err := contact.Step(ctx, func(ctx context.Context) (err error) {
+// stepRunner is contact.Step or contact.BatchStep.
+type stepRunner func(context.Context, func(context.Context) error) error
+
+func inStep[In, Out any](ctx context.Context, run stepRunner, in In, method func(context.Context, In) (Out, error)) (out Out, _ error) {
+	err := run(ctx, func(ctx context.Context) (err error) {
 		out, err = method(ctx, in)
 		return err
 	})
@@ -191,6 +196,9 @@ func inStep[In, Out any](ctx context.Context, in In, method func(context.Context
 }
 
 func isChange(rc *fasthttp.RequestCtx) bool { return !rc.IsGet() && !rc.IsHead() && !rc.IsOptions() }
+
+// isBatch reports whether a request is a DeleteObjects.
+func isBatch(rc *fasthttp.RequestCtx) bool { return rc.IsPost() && rc.QueryArgs().Has("delete") }
 
 func kindOf(rc *fasthttp.RequestCtx) contact.Kind {
 	if isChange(rc) {

@@ -182,6 +182,8 @@ func TestS3GatewayRefusesDeleteObjectsAsAWhole(t *testing.T) {
 						switch response, err := g.deleteObjects(keys...); {
 						case strings.Contains(fmt.Sprint(err), code):
 							refused.Add(1)
+						case strings.Contains(fmt.Sprint(err), "ServiceUnavailable"):
+							// Under overload, a key that is admitted can still miss its deadline.
 						case err != nil || strings.Contains(response, "<Error>"):
 							r.violated("got %.200q and %v, want %s", response, err, code)
 						}

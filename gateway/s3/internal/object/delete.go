@@ -7,7 +7,6 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -20,20 +19,12 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/internal/contact"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
-	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/expiry"
 )
 
-const (
-	// maxConcurrentDeletes bounds the keys of one request that are being deleted. Concurrent commands
-	// share Raft commits.
-	maxConcurrentDeletes = 32
-	// batchPatience is how long an overloaded gateway keeps a DeleteObjects waiting before it refuses
-	// it. Each batch ahead of it has up to 1,000 steps, so refusals after the wait of one step would
-	// use up a client's few attempts. It is half of the usual timeout of clients.
-	batchPatience = 30 * time.Second
-	batchPause    = 100 * time.Millisecond
-)
+// maxConcurrentDeletes bounds the keys of one request that are being deleted. Concurrent commands
+// share Raft commits.
+const maxConcurrentDeletes = 32
 
 type deleteConditions = backend.ObjectDeletePreconditions
 
@@ -57,9 +48,13 @@ func (s *Store) DeleteObject(ctx context.Context, in *s3.DeleteObjectInput) (*s3
 }
 
 // DeleteObjects deletes up to 1,000 objects and reports the outcome for each. Clients do not retry
-// the keys of a successful response, so the whole request fails if the gateway refuses a key.
+// the keys of a successful response, so the whole request fails if the cluster cannot serve a key.
 func (s *Store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (out s3response.DeleteResult, err error) {
-	b, err := s.openBucket(ctx, in.Bucket, nil)
+	var b *keyspace.Bucket
+	err = contact.BatchStep(ctx, func(ctx context.Context) (err error) {
+		b, err = s.openBucket(ctx, in.Bucket, nil)
+		return err
+	})
 	if err != nil {
 		return out, err
 	}
@@ -67,14 +62,13 @@ func (s *Store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (o
 	paths, errs := make([]*keyspace.Path, len(objects)), make([]error, len(objects))
 	g, refused := errgroup.WithContext(ctx)
 	g.SetLimit(maxConcurrentDeletes)
-	start := time.Now()
 	for i, o := range objects {
 		g.Go(func() error {
 			if refused.Err() != nil {
 				return context.Cause(refused)
 			}
 			if errs[i] = checkVersion(o.VersionId); errs[i] == nil {
-				errs[i] = runBatchStep(ctx, start, func(ctx context.Context) (err error) {
+				errs[i] = contact.BatchStep(ctx, func(ctx context.Context) (err error) {
 					paths[i], err = remove(ctx, b, aws.ToString(o.Key), deleteConditions{
 						IfMatch: o.ETag, IfMatchLastModTime: o.LastModifiedTime, IfMatchSize: o.Size,
 					})
@@ -85,7 +79,7 @@ func (s *Store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (o
 				return nil
 			}
 			paths[i] = nil
-			if errors.Is(errs[i], contact.ErrOverloaded) {
+			if failsBatch(errs[i]) {
 				return errs[i]
 			}
 			return contact.Check(ctx)
@@ -116,19 +110,10 @@ func (s *Store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (o
 	return out, nil
 }
 
-// runBatchStep is runStep for one key of a request that began at start. Under overload it waits
-// again after a refusal, which keeps the request's place ahead of newer ones.
-func runBatchStep(ctx context.Context, start time.Time, step func(context.Context) error) error {
-	for {
-		err := runStep(ctx, step)
-		if !errors.Is(err, contact.ErrOverloaded) || time.Since(start) >= batchPatience {
-			return err
-		}
-		// A full queue refuses at once.
-		if ctxtime.Sleep(ctx, batchPause) != nil {
-			return err
-		}
-	}
+// failsBatch reports whether a key's error is due to the state of the gateway or the cluster. A busy
+// file concerns only its own key, and may stay busy.
+func failsBatch(err error) bool {
+	return cfs.KindOf(err) != cfs.Busy && keyspace.S3Error(err).StatusCode() == http.StatusServiceUnavailable
 }
 
 // pruneAll prunes the directories of paths, of which some may be nil. It goes level by level,
