@@ -110,8 +110,8 @@ func (s *Store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (o
 	return out, nil
 }
 
-// failsBatch reports whether a key's error is due to the state of the gateway or the cluster. A busy
-// file concerns only its own key, and may stay busy.
+// failsBatch reports whether a key's error is due to the state of the gateway or the cluster. A
+// busy file concerns only its own key, and may stay busy.
 func failsBatch(err error) bool {
 	return cfs.KindOf(err) != cfs.Busy && keyspace.S3Error(err).StatusCode() == http.StatusServiceUnavailable
 }
