@@ -9,7 +9,7 @@ export CFS_NO_CONFIG=1
 cd "$work"
 mount -t proc proc /proc
 mount -t tmpfs tmpfs /run
-# The ratios are of the links' rates, and the disk must not be slower than those.
+# The links must be the limit, so the disk must not be slower than they are.
 mkdir state
 mount -t tmpfs tmpfs state
 trap '(($? == 0)) || tail -n 15 ./*.log' EXIT
@@ -72,21 +72,32 @@ milliseconds() {
 }
 write() { dd if=state/data of="$1/file" bs=1M conv=fsync status=none; }
 verify() { dd if="$1/file" bs=4M iflag=direct status=none | cmp - state/data; }
-traffic() { on 9 cat /proc/net/dev | awk '$1 == "eth0:" { print $2 + $10 }'; }
+# traffic K prints the bytes that the client has sent and received on network K.
+traffic() { on 9 cat /proc/net/dev | awk -v link="eth$1:" '$1 == link { printf "%.0f\n", $2 + $10 }'; }
+# on_both_links COMMAND.. is like milliseconds, but fails unless the bytes are spread evenly enough
+# for 1.7 times the rate of one link. The simulator checks that rate, which here depends on the load.
+on_both_links() {
+  local first second
+  first=$(traffic 1) second=$(traffic 2)
+  milliseconds "$@"
+  first=$(($(traffic 1) - first)) second=$(($(traffic 2) - second))
+  (((first + second) * 10 >= (first > second ? first : second) * 17)) ||
+    fail "$*: the links carried $first and $second bytes" >&2
+}
 
 for k in 1 2; do
-  write2=$(milliseconds write mnt9) read2=$(milliseconds verify mnt9)
+  write2=$(on_both_links write mnt9)
+  read2=$(on_both_links verify mnt9)
   # The first link loses its carrier, and the second only its packets.
   (sleep 1 && if ((k == 1)); then ip link set p9-$k down; else ip link set p9-$k nomaster; fi) &
   if ((k == 1)); then cut=$(milliseconds write mnt9); else cut=$(milliseconds verify mnt9); fi
   verify mnt9
   write1=$(milliseconds write mnt9) read1=$(milliseconds verify mnt9)
   echo "ms with two links: write $write2, read $read2; while link $k is cut: $cut; without it: write $write1, read $read1"
-  ((write1 * 10 >= write2 * 17 && read1 * 10 >= read2 * 17)) || fail "two links are not 1.7 times as fast as one"
   ip link set p9-$k up master br$k
   sleep 5
 done
-(($(traffic) < 4 << 20)) || fail "$(traffic) bytes took the management network"
+(($(traffic 0) < 4 << 20)) || fail "$(traffic 0) bytes took the management network"
 
 # Each link of the leader fails under load. Status names it, and no election follows.
 leader=$(admin status | awk '$1 == "leader" { print $3 }')
