@@ -165,7 +165,11 @@ func (b *backend) GetObjectLockConfiguration(ctx context.Context, _ string) ([]b
 }
 
 func (b *backend) ListObjects(ctx context.Context, in *awss3.ListObjectsInput) (s3response.ListObjectsResult, error) {
-	return list(ctx, b, auth.ListBucketAction, *in.Bucket, in, b.lister.ListObjects)
+	out, err := list(ctx, b, auth.ListBucketAction, *in.Bucket, in, b.lister.ListObjects)
+	if out.NextMarker != nil && *in.Delimiter == "" {
+		requestOf(httpOf(ctx)).omittedMarker = *out.NextMarker
+	}
+	return out, err
 }
 
 func (b *backend) ListObjectsV2(ctx context.Context, in *awss3.ListObjectsV2Input) (s3response.ListObjectsV2Result, error) {

@@ -47,10 +47,8 @@ func (g *gateway) listPage(bucket string, q listQuery, next string) ([]string, s
 			Bucket: &bucket, Prefix: &q.prefix, Delimiter: &q.delimiter, Marker: new(max(q.after, next)), MaxKeys: &q.pageSize, EncodingType: "url",
 		})
 		must(g.t, err)
-		if next = ""; *out.IsTruncated && q.delimiter != "" {
+		if next = ""; *out.IsTruncated {
 			next = value(url.QueryUnescape(*out.NextMarker))
-		} else if *out.IsTruncated { // As in AWS, the last key is the marker.
-			next = value(url.QueryUnescape(*out.Contents[len(out.Contents)-1].Key))
 		}
 		return merge(g.t, out.Contents, out.CommonPrefixes), next
 	}

@@ -46,6 +46,8 @@ type request struct {
 	policyBroadened bool
 	// checkedKey is the key that is being authorized, if the gateway and not versitygw has chosen it.
 	checkedKey string
+	// omittedMarker is the NextMarker of a ListObjects without a delimiter, which versitygw drops.
+	omittedMarker string
 	// The outcome, which observer.Send sets.
 	action string
 	err    error

@@ -18,8 +18,11 @@ import (
 // amendResponse adds to versitygw's response what its Backend interface cannot express.
 func (r *request) amendResponse(c fiber.Ctx) error {
 	if r.err == nil {
-		if r.action == "GetObjectTagging" || r.action == "GetBucketTagging" {
+		switch r.action {
+		case "GetObjectTagging", "GetBucketTagging":
 			return sortTags(c)
+		case "ListObjects", "ListObjectsV2", "ListObjectVersions", "ListMultipartUploads":
+			return r.amendListing(c.RequestCtx())
 		}
 		return nil
 	}

@@ -34,8 +34,8 @@ type result struct {
 	prefixes []types.CommonPrefix
 }
 
-// escape percent-encodes all bytes but slashes and unreserved characters.
-func escape(key string) string {
+// Escape percent-encodes all bytes but slashes and unreserved characters.
+func Escape(key string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(url.QueryEscape(key), "+", "%20"), "%2F", "/")
 }
 
@@ -99,7 +99,7 @@ func (l *Lister) ListObjectsV2(ctx context.Context, in *s3.ListObjectsV2Input) (
 	return s3response.ListObjectsV2Result{
 		Name: in.Bucket, Prefix: &q.prefix, Delimiter: optional(q.delimiter), MaxKeys: in.MaxKeys,
 		StartAfter: optional(*in.StartAfter), ContinuationToken: optional(*in.ContinuationToken),
-		NextContinuationToken: optional(escape(r.next())), IsTruncated: &r.truncated,
+		NextContinuationToken: optional(Escape(r.next())), IsTruncated: &r.truncated,
 		KeyCount: new(int32(len(r.items))), Contents: r.objects, CommonPrefixes: r.prefixes,
 	}, err
 }
