@@ -155,10 +155,16 @@ func (c *checker) extents(fn func(reference)) {
 	}
 }
 
+// usesMap reports whether m is the inode's extent map, or the second one of an inode with a cut.
+func usesMap(n *schema.Inode, m uint32) bool {
+	isHighMap := n.Cut > 0 && n.HighMap == m
+	return n.Map == m || isHighMap
+}
+
 // file starts the check of an extent map.
 func (c *checker) file(ino cfs.Ino, m uint32) *fileCount {
 	f := &fileCount{ino: ino, m: m}
-	if n, ok := c.lookup(schema.InodeKey(ino), schema.DecodeInode); ok && (n.Map == m || n.Cut > 0 && n.HighMap == m) {
+	if n, ok := c.lookup(schema.InodeKey(ino), schema.DecodeInode); ok && usesMap(n, m) {
 		f.node = n
 		if !n.IsRegular() {
 			c.fault("inode %d has extents, but mode %o is not a regular file", ino, n.Mode)

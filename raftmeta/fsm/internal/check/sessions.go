@@ -14,7 +14,8 @@ func (c *checker) ended(s cfs.SessionID) bool {
 func (c *checker) holds() {
 	c.sized(schema.PrefixHold, 17, func(k, _ []byte) {
 		i, s := schema.InoAt(k, 1), cfs.SessionID(schema.Uint64(k[9:]))
-		if n, ok := c.lookup(schema.InodeKey(i), schema.DecodeInode); !ok || n.Nlink != 0 || c.sessions[s] == nil && !c.ended(s) {
+		sessionMissing := c.sessions[s] == nil && !c.ended(s)
+		if n, ok := c.lookup(schema.InodeKey(i), schema.DecodeInode); !ok || n.Nlink != 0 || sessionMissing {
 			c.fault("hold of inode %d by session %d: the inode is missing or linked, or the session is missing", i, s)
 		}
 		if !c.has(schema.HeldByKey(s, i)) {
