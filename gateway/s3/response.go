@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofiber/fiber/v3"
 	"github.com/versity/versitygw/s3api/utils"
+	"github.com/versity/versitygw/s3err"
 	"github.com/versity/versitygw/s3response"
 
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
@@ -27,9 +28,9 @@ func (r *request) amendResponse(c fiber.Ctx) error {
 		return nil
 	}
 	// versitygw validates some fields of a form before checkForm can refuse them as unsupported.
-	if form, ok := formOf(c.RequestCtx()); ok && c.Response().StatusCode() == http.StatusBadRequest {
-		if feature := unsupportedInForm(form.Fields); feature != "" {
-			return r.refuse(c, notImplemented(feature))
+	if c.Response().StatusCode() == http.StatusBadRequest {
+		if refusal, ok := errors.AsType[s3err.APIError](checkForm(c.RequestCtx())); ok {
+			return r.refuse(c, refusal)
 		}
 	}
 	if e, ok := errors.AsType[*object.NotModifiedError](r.cause); ok {
