@@ -27,7 +27,7 @@ case ${FIGURES:=peers} in
 peers)
   pages=(README.md docs/reference/limits.md) record=$out/docs/reference/figures.json
   pack_gofmt bin/gofmt-source.tar
-  mounts=8 args=(--files 500 --runtime 4s --tree bin/gofmt-source.tar)
+  mounts=8 args=(--files 500 --runtime 3s --job-scale 0.5 --tree bin/gofmt-source.tar)
   ;;
 io-uring)
   pages=(docs/reference/limits.md) record=$out/docs/reference/figures-io-uring.json
@@ -36,7 +36,7 @@ io-uring)
   ;;
 *) fail "unknown FIGURES \"$FIGURES\": want peers or io-uring" ;;
 esac
-args+=(--rounds 5 --drop-caches --settle 1m)
+args+=(--rounds 5 --min-time 1s --drop-caches --settle 1m)
 if [[ -n ${TRIAL:-} ]]; then
   devices=(--device-size 1GiB)
   args=(--quick --file 16MiB --files 10 --runtime 200ms --job-scale 0.01 --tree ec)
