@@ -3,7 +3,7 @@
 # if their programs are in PATH, and the local disk. Then it generates the tables of the README and
 # the manual from the record. It drops all caches of the machine before each cold read.
 #   usage: hack/figures.sh [FLAG OF cfs-perf peers...]
-# FIGURES=io-uring instead compares ClaudeFS with and without io_uring, in a record of its own.
+# FIGURES=io-uring instead compares ClaudeFS with and without io_uring, and writes to bin.
 # CFS_DEMO_PARENT selects the disk. TRIAL=1 uses tiny sizes, drops no caches, and writes to bin/trial.
 set -euo pipefail
 # shellcheck source=hack/publish.sh
@@ -30,7 +30,8 @@ peers)
   mounts=8 args=(--files 500 --runtime 3s --job-scale 0.5 --tree bin/gofmt-source.tar)
   ;;
 io-uring)
-  pages=(docs/reference/limits.md) record=$out/docs/reference/figures-io-uring.json
+  pages=(bin/figures-io-uring.md) record=$out/bin/figures-io-uring.json
+  printf '<!-- figures: %s -->\n<!-- end of figures -->\n\n' setup ratios >"${pages[0]}"
   mounts=2 args=(--file 512MiB --files 300 --runtime 2s --job-scale 0.25 --tree internal)
   args+=(--job "large,random-writes,names,tree,log")
   ;;
@@ -42,7 +43,6 @@ if [[ -n ${TRIAL:-} ]]; then
   args=(--quick --file 16MiB --files 10 --runtime 200ms --job-scale 0.01 --tree ec)
   cp --parents -t "$out" "${pages[@]}"
 fi
-[[ $FIGURES == peers ]] || args+=(--label "$FIGURES")
 commit=$(git rev-parse --short HEAD)
 git diff --quiet HEAD -- . ':!README.md' ':!docs' || commit+=-dirty
 

@@ -141,15 +141,9 @@ func TestReadRecordRejects(t *testing.T) {
 	}
 }
 
-// TestPublishedTables holds the README and the manual to the records of "make figures".
+// TestPublishedTables holds the README and the manual to the record of "make figures".
 func TestPublishedTables(t *testing.T) {
-	checkPublished(t, "docs/reference/figures.json", "README.md", "docs/reference/limits.md")
-	checkPublished(t, "docs/reference/figures-io-uring.json", "docs/reference/limits.md")
-}
-
-func checkPublished(t *testing.T, path string, pages ...string) {
-	t.Helper()
-	const root = "../../../../"
+	const root, path = "../../../../", "docs/reference/figures.json"
 	data, err := os.ReadFile(root + path)
 	if err != nil {
 		t.Fatal(err)
@@ -158,10 +152,10 @@ func checkPublished(t *testing.T, path string, pages ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if record.Settings.Quick {
-		t.Errorf("%s is from a --quick run", path)
+	if s := record.Settings; s.Quick || s.Rounds < 5 || !s.DropCaches {
+		t.Errorf("%s has the settings %+v, want at least five full rounds with --drop-caches", path, s)
 	}
-	for _, name := range pages {
+	for _, name := range []string{"README.md", "docs/reference/limits.md"} {
 		data, err := os.ReadFile(root + name)
 		if err != nil {
 			t.Fatal(err)
