@@ -30,6 +30,9 @@ func mayBeSparse(x *cfs.Extent) bool {
 // isWorthCompacting reports whether copies of all rows of a stripe take much less space than the
 // stripe. x is one of those rows.
 func (qr *querier) isWorthCompacting(s *schema.Stripe, x *cfs.Extent, p *RestripePolicy) bool {
+	if p.leavesToRebuild(x.PG, s) {
+		return false
+	}
 	ratio := min(sparseRatio, p.tolerated)
 	if qr.retainer(s, schema.Forever) != nil {
 		ratio = retainedRatio

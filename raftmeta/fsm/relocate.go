@@ -43,13 +43,19 @@ func (p *RestripePolicy) groupsToLeave(m *cfs.Map) map[cfs.PGID]urgency {
 	// A rotation into narrow stripes would have to copy them twice.
 	narrowed := p.best.K < layout.Target(m).Geometry.K
 	leave, detours := map[cfs.PGID]urgency{}, layout.Detours(m)
+	mayRotate := !p.degraded && !narrowed && !p.reclaimHeld
 	for _, g := range m.Groups {
+		waits := p.awaitsRebuild(g.ID)
+		// Without spare space, a rotation goes on only where a copy frees as much as it takes.
+		rotationFits := p.keySpare > 0 || !p.cramped && !waits
 		switch {
 		case g.Writable && !m.Encryption.MayWrite(&g):
 			return nil // The groups of a new key are not planned yet.
 		case g.Writable && !detours[g.ID]:
-		case g.Key != m.Encryption.Key && !p.degraded && (!p.cramped || p.keySpare > 0) && !narrowed && !p.reclaimHeld:
+		case g.Key != m.Encryption.Key && mayRotate && rotationFits:
 			leave[g.ID] = moves
+		case waits:
+			continue
 		case p.stranded[g.ID] || !p.cramped && g.Protection().Less(p.weakest) && p.mayRewrite(g.Geometry):
 			leave[g.ID] = movesIfShared
 		case p.lesser[g.ID] && !p.cramped:

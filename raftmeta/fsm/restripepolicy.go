@@ -27,6 +27,7 @@ type RestripePolicy struct {
 	geometry    map[cfs.PGID]cfs.Geometry
 	usage       map[cfs.PGID]cfs.GroupUsage
 	stranded    map[cfs.PGID]bool    // a slot has to move and cannot: the data must
+	absent      map[cfs.PGID]int     // slots on devices that are out and may return
 	small       cfs.Geometry         // of the small stripes that can be written now
 	lesser      map[cfs.PGID]bool    // new stripes would be safer, or as safe and smaller
 	confined    map[cfs.PGID]bool    // narrow, and a wider stripe would need a device that has no room
@@ -77,6 +78,7 @@ func (qr *querier) restripePolicy(m *cfs.Map) *RestripePolicy {
 		p.usage[u.PG] = u
 	}
 	p.stranded = placement.Stranded(m, func(pg cfs.PGID) cfs.GroupUsage { return p.usage[pg] })
+	p.absent = absentSlots(m)
 	p.lesser = map[cfs.PGID]bool{}
 	var weakest cfs.Protection
 	detours := layout.Detours(m)
