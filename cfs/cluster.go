@@ -140,7 +140,7 @@ type Job struct {
 // Reserve is the free space that a rebuild leaves to users. It is fixed when the rebuild begins.
 // Sizes are in bytes of shards.
 type Reserve struct {
-	FreeBytes     uint64
+	FreeBytes     uint64 // an upper bound: no rebuild leaves more than an eighth of the capacity
 	CapacityBytes uint64 // of the devices that were working then
 }
 

@@ -233,7 +233,10 @@ const ReserveParts = 8
 
 // Reserve returns the space that a rebuild or a key rotation leaves to users, given the free space
 // when it begins. Unlike optional work, it may always take a quarter of that.
-func Reserve(free, capacity uint64) uint64 { return min(capacity/ReserveParts, free/4*3) }
+func Reserve(free, capacity uint64) uint64 { return min(capacity/ReserveParts, ReservedPart(free)) }
+
+// ReservedPart returns the most that a Reserve keeps of so many free bytes.
+func ReservedPart(free uint64) uint64 { return free / 4 * 3 }
 
 // Spare returns how much of the free space optional background work may fill.
 func Spare(free, capacity uint64) uint64 { return free - min(free, capacity/ReserveParts) }

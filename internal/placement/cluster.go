@@ -205,6 +205,9 @@ func (d *device) load() float64 { return d.share(d.planned) }
 // free returns the bytes that are left when all fills are complete.
 func (d *device) free() uint64 { return d.Capacity - min(d.Capacity, max(d.planned, d.reported)) }
 
+// unplanned returns the bytes that its slots do not take. It is at least free.
+func (d *device) unplanned() uint64 { return d.Capacity - min(d.Capacity, d.planned) }
+
 // available reports whether the device can start to fill a slot.
 func (d *device) available() bool { return d.nodeUp && d.Usable() }
 

@@ -10,6 +10,10 @@ import (
 // A device that is down usually returns with its data, and rebuilding it can take all free space.
 // Its rebuild therefore leaves users a reserve (layout.Reserve), which its job records. Removing
 // the device declares it lost, and lifts that limit for its slots.
+//
+// The reserve follows from the space that the slots left free when the rebuild began, less what the
+// devices hold beyond their slots now. The old copies of moved slots therefore cannot stop a
+// rebuild from starting, and the rebuild does not get all of their space when they are deleted.
 
 // largeSlotLoad is the share of a device above which a slot is too large to be placed evenly. The
 // slots of a ring are, and scattered ones are not.
@@ -20,6 +24,7 @@ type capacities struct {
 	installed uint64 // not removed
 	remaining uint64 // neither leaving nor awaited
 	free      uint64 // on the remaining devices, when all fills are complete
+	excess    uint64 // on the same: headers, and shards that await deletion
 }
 
 func (c *cluster) capacities() (s capacities) {
@@ -30,6 +35,7 @@ func (c *cluster) capacities() (s capacities) {
 		if d.remains() {
 			s.remaining += d.Capacity
 			s.free += d.free()
+			s.excess += d.unplanned() - d.free()
 		}
 	}
 	return s
@@ -57,7 +63,7 @@ func (c *cluster) startingReserve() cfs.Reserve {
 			return d.job.Reserve
 		}
 	}
-	return cfs.Reserve{FreeBytes: layout.Reserve(s.free, s.installed), CapacityBytes: s.remaining}
+	return cfs.Reserve{FreeBytes: layout.ReservedPart(s.free + s.excess), CapacityBytes: s.remaining}
 }
 
 // reserve is the free space that rebuilds leave to users, shared evenly by the remaining devices.
@@ -76,7 +82,8 @@ func (c *cluster) newReserve() reserve {
 	r := reserve{bytes: s.installed / layout.ReserveParts}
 	for _, d := range c.devices {
 		if d.limited(d.job) && d.job.Reserve.Recorded() {
-			r.bytes = min(r.bytes, d.job.Reserve.FreeBytes)
+			recorded := d.job.Reserve.FreeBytes
+			r.bytes = min(r.bytes, recorded-min(recorded, layout.ReservedPart(s.excess)))
 			r.grown = r.grown || s.remaining > d.job.Reserve.CapacityBytes
 		}
 	}

@@ -134,6 +134,29 @@ func TestOneOutageHasOneReserve(t *testing.T) {
 	}
 }
 
+// The devices still hold the old copies of a rebalance when the rack fails.
+func TestUndeletedShardsNeitherStopARebuildNorShrinkItsReserve(t *testing.T) {
+	const undeleted = deviceBytes / 16
+	for _, full := range []float64{0.8, 0.88} {
+		c := newSim(t, cfs.MaxLevel, shape{12, 2, 4})
+		c.fillTo(full)
+		c.undeleted = undeleted
+		c.setNodes(cfs.StateOut, firstRack)
+		began, installed := c.remainingFree()
+		quarter := (began - 18*undeleted) / 4
+		if moved := c.settle(); moved < quarter/10*9 || moved > quarter {
+			t.Errorf("at %.2f: %d bytes were rebuilt before the deletion, want a quarter of the free ones, %d", full, moved, quarter)
+		}
+		c.undeleted = 0
+		c.reportUsage()
+		c.settle()
+		reserve := layout.Reserve(began, installed)
+		if free, _ := c.remainingFree(); free < reserve-reserve/1000 || free > reserve+reserve/10 {
+			t.Errorf("at %.2f: %d bytes are free after the deletion, want the reserve of %d", full, free, reserve)
+		}
+	}
+}
+
 func TestFurtherFailureRepairsTheWeakestGroups(t *testing.T) {
 	c := newSim(t, cfs.MaxLevel, shape{10, 2, 10})
 	c.fillTo(0.85)

@@ -110,7 +110,7 @@ func (c *cluster) newPool(l layout.Layout, devices []*device, mean float64) *poo
 	p.target, p.open = make([]float64, len(c.devices)), make([]int, len(c.devices))
 	// The second term keeps the targets steady when all devices are nearly full.
 	weight := func(d *device) float64 {
-		return float64(d.Capacity-min(d.planned, d.Capacity)) + float64(d.Capacity/headroomParts+1)
+		return float64(d.unplanned()) + float64(d.Capacity/headroomParts+1)
 	}
 	sum := 0.0
 	for _, d := range devices {

@@ -53,6 +53,8 @@ type sim struct {
 	index   uint64
 	m       *cfs.Map
 	raw     map[cfs.PGID]uint64 // bytes of shards
+	// undeleted is what each device holds beyond its slots. If it is 0, devices report no usage.
+	undeleted uint64
 
 	received map[cfs.DeviceID]uint64 // bytes of completed fills
 	changes  int                     // groups that plans have changed or created
@@ -93,6 +95,25 @@ func (c *sim) apply(ops ...cfs.Op) {
 	var err error
 	if c.m, err = fsm.ReadMap(c.kv); err != nil {
 		c.t.Fatal(err)
+	}
+	if c.undeleted > 0 {
+		c.reportUsage()
+	}
+}
+
+// reportUsage sets the used bytes of the devices, as their heartbeats would.
+func (c *sim) reportUsage() {
+	held := map[cfs.DeviceID]uint64{}
+	for _, g := range c.m.Groups {
+		for _, s := range g.Slots {
+			if !s.Filling {
+				held[s.Device] += c.slotBytes(&g)
+			}
+		}
+	}
+	for i := range c.m.Devices {
+		d := &c.m.Devices[i]
+		d.Used = min(d.Capacity, held[d.ID]+c.undeleted)
 	}
 }
 
