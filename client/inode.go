@@ -67,6 +67,7 @@ type inode struct {
 	extents       extentCache
 	allocation    allocation
 	queued        queuedState
+	renamed       lastRename
 	volumeSeen    volumeSeen
 	// supersededAt is when the client returned from an absence in which another changed the file, or
 	// after which its writers were fenced. The front end must not write back older data.
@@ -108,6 +109,7 @@ func (n *inode) observeLocked(a cfs.Attr) {
 	if a.Gen <= n.attr.Gen || n.queued.ops > 0 {
 		return
 	}
+	n.renamed.apply(&a)
 	n.attr = a
 	n.dropExtentsLocked()
 }

@@ -35,18 +35,9 @@ func (wb *writeBehind) rename(ctx context.Context, cred cfs.Cred, op cfs.Op) (ok
 	op.AtNS = a.CtimeNS
 	at, ok := wb.lockAndRename(from, to, by, op, j, metacache.Entry{Ino: i, Mode: a.Mode & cfs.ModeType})
 	if ok {
-		wb.noteRenamed(i, at)
+		wb.noteRenamed(i, lastRename{at, renameQueued})
 	}
 	return ok, nil
-}
-
-// noteRenamed raises the ctime of a renamed inode, which the reply does not contain.
-func (wb *writeBehind) noteRenamed(i cfs.Ino, at int64) {
-	if n := wb.inodes.find(i); n != nil {
-		n.mu.Lock()
-		n.attr.CtimeNS = max(n.attr.CtimeNS, at)
-		n.mu.Unlock()
-	}
 }
 
 // lockAndRename locks the directories and the replaced inode j, which may be 0, for queueRename.

@@ -114,7 +114,7 @@ func (n *inode) renamedIn(dir *cfs.Attr) bool {
 	case n.commit != nil || !n.attr.IsDir() && n.attr.Nlink > 1:
 		return false
 	default:
-		n.attr.CtimeNS = dir.CtimeNS
+		n.attr.CtimeNS, n.renamed = dir.CtimeNS, lastRename{dir.CtimeNS, dir.Gen}
 	}
 	return true
 }

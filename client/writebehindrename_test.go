@@ -163,3 +163,71 @@ func testQueuedRenameSetsCtime(t *testing.T) {
 		must(t, c.Unlink(ctx, me, dir, "new"))
 	}
 }
+
+// A read does not wait for a rename, so the attributes in its response can predate the rename.
+func TestReadKeepsCtimeOfRename(t *testing.T) {
+	for name, tc := range map[string]struct {
+		cred      cfs.Cred
+		committed bool // before the response arrives
+	}{
+		"queued":      {cred: me},
+		"committed":   {cred: me, committed: true},
+		"synchronous": {cred: cfs.Cred{Enforce: true}, committed: true},
+	} {
+		runInBubble(t, name, func(t *testing.T) { testReadKeepsCtimeOfRename(t, tc.cred, tc.committed) })
+	}
+}
+
+func testReadKeepsCtimeOfRename(t *testing.T, cred cfs.Cred, committed bool) {
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
+	ctx := t.Context()
+	made, err := c.Create(ctx, me, dir, "a", cfs.ModeRegular|0o600, 0, "", true)
+	must(t, err)
+	f := c.OpenNew(made, unix.O_RDWR)
+	_, err = f.Write(ctx, []byte("content"), 0)
+	must(t, err)
+	must(t, f.Sync(ctx))
+	// This rename gives the file a generation that the client has not seen.
+	must(t, c.Rename(ctx, me, dir, "a", dir, "b", 0))
+	must(t, c.SyncDir(ctx, dir))
+
+	answered, signal := newGate(t)
+	gate, deliver := newGate(t)
+	cl.afterQuery.set(func(q *cfs.Query) {
+		if q.Kind == cfs.QueryExtents {
+			signal()
+			<-gate
+		}
+	})
+	client.EvictExtents(f)
+	read := make(chan error)
+	go func() {
+		_, err := f.Read(ctx, make([]byte, 7), 0)
+		read <- err
+	}()
+	<-answered
+
+	time.Sleep(time.Millisecond)
+	commit := cl.stall(t, cfs.OpRename)
+	if committed {
+		commit()
+	}
+	must(t, c.Rename(ctx, cred, dir, "b", dir, "c", 0))
+	if committed {
+		must(t, c.SyncDir(ctx, dir))
+	}
+	want, err := c.GetAttr(ctx, made.Ino)
+	must(t, err)
+	deliver()
+	must(t, <-read)
+	got, err := c.GetAttr(ctx, made.Ino)
+	must(t, err)
+	commit()
+	must(t, c.SyncDir(ctx, dir))
+	if stored := cl.attr(made.Ino); got.CtimeNS != want.CtimeNS || stored.CtimeNS != want.CtimeNS {
+		t.Errorf("the ctime is %d after the rename, %d after the read and %d in the cluster",
+			want.CtimeNS, got.CtimeNS, stored.CtimeNS)
+	}
+	must(t, f.Close(ctx))
+}
