@@ -137,11 +137,14 @@ type Job struct {
 	Reserve Reserve
 }
 
-// Reserve is the free space that a rebuild leaves to users. It is fixed when the rebuild begins.
+// Reserve is the free space that a rebuild leaves to users. It is set when the rebuild begins.
 // Sizes are in bytes of shards.
 type Reserve struct {
-	FreeBytes     uint64 // an upper bound: no rebuild leaves more than an eighth of the capacity
+	FreeBytes     uint64
 	CapacityBytes uint64 // of the devices that were working then
+	// ExcessBytes is what those devices held beyond their slots. As it is deleted, the reserve grows
+	// beyond FreeBytes. It is zero below LevelSafeguards.
+	ExcessBytes uint64
 }
 
 // Recorded reports whether r has been set.

@@ -65,7 +65,7 @@ const (
 	// users, deadlines of commands, services, Lock.Flock and CreatedIno.
 	LevelContainment
 	// LevelSafeguards adds claims that outlast the removal of their name, OpResetTime, the record of
-	// outages, and access times under read-only grants.
+	// outages, access times under read-only grants, and Reserve.ExcessBytes.
 	LevelSafeguards
 
 	// MaxLevel is the highest level that this build supports.

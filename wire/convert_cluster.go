@@ -173,7 +173,7 @@ func jobToPB(j cfs.Job) *wirepb.Job {
 	return &wirepb.Job{
 		Device: uint32(j.Device), Kind: uint32(j.Kind), State: uint32(j.State), RateBytes: j.RateBytes,
 		DoneBytes: j.DoneBytes, TotalBytes: j.TotalBytes, StartedNs: j.StartedNS, ChangedNs: j.ChangedNS,
-		ReserveFreeBytes: j.Reserve.FreeBytes, ReserveCapacityBytes: j.Reserve.CapacityBytes,
+		ReserveFreeBytes: j.Reserve.FreeBytes, ReserveCapacityBytes: j.Reserve.CapacityBytes, ReserveExcessBytes: j.Reserve.ExcessBytes,
 	}
 }
 
@@ -184,7 +184,7 @@ func (r *refusal) job(m *wirepb.Job) cfs.Job {
 	return cfs.Job{
 		Device: cfs.DeviceID(m.GetDevice()), Kind: cfs.JobKind(m.GetKind()), State: cfs.JobState(m.GetState()), RateBytes: m.GetRateBytes(),
 		DoneBytes: m.GetDoneBytes(), TotalBytes: m.GetTotalBytes(), StartedNS: m.GetStartedNs(), ChangedNS: m.GetChangedNs(),
-		Reserve: cfs.Reserve{FreeBytes: m.GetReserveFreeBytes(), CapacityBytes: m.GetReserveCapacityBytes()},
+		Reserve: cfs.Reserve{FreeBytes: m.GetReserveFreeBytes(), CapacityBytes: m.GetReserveCapacityBytes(), ExcessBytes: m.GetReserveExcessBytes()},
 	}
 }
 

@@ -33,6 +33,7 @@ var laterFields = [...]struct {
 	{cfs.LevelContainment, func(op *cfs.Op) bool { return op.Lock.Flock }},
 	{cfs.LevelContainment, func(op *cfs.Op) bool { return op.Ino == cfs.CreatedIno }},
 	{cfs.LevelContainment, func(op *cfs.Op) bool { return op.Token.Service != "" || op.Enrolled.Service != "" }},
+	{cfs.LevelSafeguards, func(op *cfs.Op) bool { return op.Job.Reserve.ExcessBytes != 0 }},
 }
 
 func hasKey(g cfs.PG) bool { return g.Key != 0 }

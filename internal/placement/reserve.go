@@ -11,9 +11,8 @@ import (
 // Its rebuild therefore leaves users a reserve (layout.Reserve), which its job records. Removing
 // the device declares it lost, and lifts that limit for its slots.
 //
-// The reserve follows from the space that the slots left free when the rebuild began, less what the
-// devices hold beyond their slots now. The old copies of moved slots therefore cannot stop a
-// rebuild from starting, and the rebuild does not get all of their space when they are deleted.
+// Devices can also hold the old copies of moved slots when the rebuild begins. The space that their
+// deletion frees is divided as if it had been free then.
 
 // largeSlotLoad is the share of a device above which a slot is too large to be placed evenly. The
 // slots of a ring are, and scattered ones are not.
@@ -63,7 +62,11 @@ func (c *cluster) startingReserve() cfs.Reserve {
 			return d.job.Reserve
 		}
 	}
-	return cfs.Reserve{FreeBytes: layout.ReservedPart(s.free + s.excess), CapacityBytes: s.remaining}
+	r := cfs.Reserve{FreeBytes: layout.Reserve(s.free, s.installed), CapacityBytes: s.remaining}
+	if c.m.Level >= cfs.LevelSafeguards {
+		r.ExcessBytes = s.excess
+	}
+	return r
 }
 
 // reserve is the free space that rebuilds leave to users, shared evenly by the remaining devices.
@@ -82,9 +85,10 @@ func (c *cluster) newReserve() reserve {
 	r := reserve{bytes: s.installed / layout.ReserveParts}
 	for _, d := range c.devices {
 		if d.limited(d.job) && d.job.Reserve.Recorded() {
-			recorded := d.job.Reserve.FreeBytes
-			r.bytes = min(r.bytes, recorded-min(recorded, layout.ReservedPart(s.excess)))
-			r.grown = r.grown || s.remaining > d.job.Reserve.CapacityBytes
+			recorded := d.job.Reserve
+			deleted := recorded.ExcessBytes - min(recorded.ExcessBytes, s.excess)
+			r.bytes = min(r.bytes, recorded.FreeBytes+layout.ReservedPart(deleted))
+			r.grown = r.grown || s.remaining > recorded.CapacityBytes
 		}
 	}
 	r.share, r.budget = float64(r.bytes)/float64(max(s.remaining, 1)), s.free-min(s.free, r.bytes)

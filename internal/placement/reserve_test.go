@@ -157,6 +157,25 @@ func TestUndeletedShardsNeitherStopARebuildNorShrinkItsReserve(t *testing.T) {
 	}
 }
 
+// The reserve of a job from before LevelSafeguards already excludes the excess.
+func TestUpgradeKeepsTheReserveOfARebuild(t *testing.T) {
+	const undeleted = deviceBytes / 16
+	c := newSim(t, cfs.LevelContainment, shape{12, 2, 4})
+	c.fillTo(0.88)
+	c.undeleted = undeleted
+	c.setNodes(cfs.StateOut, firstRack)
+	began, installed := c.remainingFree()
+	c.settle()
+	got, want := c.m.Jobs[0].Reserve, layout.Reserve(began-18*undeleted, installed)
+	if got.ExcessBytes != 0 || got.FreeBytes < want || got.FreeBytes > want+want/1000 {
+		t.Errorf("the job recorded %+v, want %d free bytes and no excess", got, want)
+	}
+	c.apply(cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.MaxLevel})
+	if moved := c.settle(); moved != 0 {
+		t.Errorf("after the upgrade, the rebuild took %d bytes of the reserve", moved)
+	}
+}
+
 func TestFurtherFailureRepairsTheWeakestGroups(t *testing.T) {
 	c := newSim(t, cfs.MaxLevel, shape{10, 2, 10})
 	c.fillTo(0.85)

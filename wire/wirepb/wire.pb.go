@@ -7088,6 +7088,7 @@ type Job struct {
 	ChangedNs            int64                  `protobuf:"fixed64,8,opt,name=changed_ns,json=changedNs,proto3" json:"changed_ns,omitempty"`
 	ReserveFreeBytes     uint64                 `protobuf:"varint,9,opt,name=reserve_free_bytes,json=reserveFreeBytes,proto3" json:"reserve_free_bytes,omitempty"`
 	ReserveCapacityBytes uint64                 `protobuf:"varint,10,opt,name=reserve_capacity_bytes,json=reserveCapacityBytes,proto3" json:"reserve_capacity_bytes,omitempty"`
+	ReserveExcessBytes   uint64                 `protobuf:"varint,11,opt,name=reserve_excess_bytes,json=reserveExcessBytes,proto3" json:"reserve_excess_bytes,omitempty"`
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -7188,6 +7189,13 @@ func (x *Job) GetReserveFreeBytes() uint64 {
 func (x *Job) GetReserveCapacityBytes() uint64 {
 	if x != nil {
 		return x.ReserveCapacityBytes
+	}
+	return 0
+}
+
+func (x *Job) GetReserveExcessBytes() uint64 {
+	if x != nil {
+		return x.ReserveExcessBytes
 	}
 	return 0
 }
@@ -13444,7 +13452,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"replicated\x12\x12\n" +
 	"\x04site\x18\x06 \x01(\rR\x04site\x12\x1b\n" +
 	"\tread_only\x18\a \x01(\bR\breadOnly\x120\n" +
-	"\x14buffer_shared_writes\x18\b \x01(\bR\x12bufferSharedWrites\"\xc8\x02\n" +
+	"\x14buffer_shared_writes\x18\b \x01(\bR\x12bufferSharedWrites\"\xfa\x02\n" +
 	"\x03Job\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x14\n" +
@@ -13461,7 +13469,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"changed_ns\x18\b \x01(\x10R\tchangedNs\x12,\n" +
 	"\x12reserve_free_bytes\x18\t \x01(\x04R\x10reserveFreeBytes\x124\n" +
 	"\x16reserve_capacity_bytes\x18\n" +
-	" \x01(\x04R\x14reserveCapacityBytes\"\xb1\t\n" +
+	" \x01(\x04R\x14reserveCapacityBytes\x120\n" +
+	"\x14reserve_excess_bytes\x18\v \x01(\x04R\x12reserveExcessBytes\"\xb1\t\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12'\n" +
 	"\x04node\x18\x02 \x01(\v2\x13.claudefs.wire.NodeR\x04node\x12/\n" +

@@ -145,6 +145,9 @@ func EncodeJob(j *cfs.Job) []byte {
 	if j.Reserve.Recorded() {
 		e.u64(j.Reserve.FreeBytes)
 		e.u64(j.Reserve.CapacityBytes)
+		if j.Reserve.ExcessBytes != 0 {
+			e.u64(j.Reserve.ExcessBytes)
+		}
 	}
 	return e.b
 }
@@ -157,6 +160,10 @@ func DecodeJob(b []byte) (*cfs.Job, bool) {
 	if len(d.b) > 0 {
 		j.Reserve = cfs.Reserve{FreeBytes: d.u64(), CapacityBytes: d.u64()}
 		d.bad = d.bad || !j.Reserve.Recorded()
+	}
+	if len(d.b) > 0 {
+		j.Reserve.ExcessBytes = d.u64()
+		d.bad = d.bad || j.Reserve.ExcessBytes == 0
 	}
 	return j, d.ok()
 }

@@ -53,6 +53,8 @@ func forms() []form {
 		{"job", recoder(DecodeJob, EncodeJob), [][]byte{EncodeJob(&cfs.Job{Device: 1, Kind: cfs.JobDrain, State: cfs.JobPaused, RateBytes: 2, DoneBytes: 3, TotalBytes: 4, StartedNS: 5, ChangedNS: -6})}},
 		{"job with a reserve", recoder(DecodeJob, EncodeJob), [][]byte{
 			EncodeJob(&cfs.Job{Device: 1, Kind: cfs.JobRebuild, State: cfs.JobRunning, Reserve: cfs.Reserve{FreeBytes: 7, CapacityBytes: 8}})}},
+		{"job with an excess", recoder(DecodeJob, EncodeJob), [][]byte{
+			EncodeJob(&cfs.Job{Device: 1, Kind: cfs.JobRebuild, State: cfs.JobRunning, Reserve: cfs.Reserve{FreeBytes: 7, CapacityBytes: 8, ExcessBytes: 9}})}},
 		{"change", recoder(func(b []byte) (*ChangeRow, bool) { return DecodeChange(ChangeKey(3, 1), b) }, EncodeChange), [][]byte{
 			EncodeChange(&ChangeRow{Change: cfs.Change{Kind: cfs.OpWrite, TimeNS: -1, Session: 2, UID: 3, GID: 4, Ino: 5, Flags: 6, Mask: 7, Attr: attr, Was: 8,
 				Extents: []cfs.Extent{{Off: 1, Len: 2, Kind: cfs.ExtentHole}, inline(9, "bytes"), {Off: 20, Len: 3, Kind: cfs.ExtentUnwritten},
@@ -171,6 +173,8 @@ func isShortForm(name string, n int) bool {
 		return n == session || n == session+cfs.KeyDigits || n == session+cfs.KeyDigits+8
 	case "enrolled with a service":
 		return n == enrolled || n == len(EncodeEnrolled(&cfs.Enrolled{Token: "id"}))
+	case "job with an excess":
+		return n == len(EncodeJob(&cfs.Job{})) || n == len(EncodeJob(&cfs.Job{Reserve: cfs.Reserve{CapacityBytes: 1}}))
 	}
 	return n != 0 && n == shortForms[name]
 }
