@@ -508,6 +508,14 @@ figures: deps ## measure the published figures, and regenerate their tables; FIG
 	CGO_ENABLED=0 $(GO) build -o bin/ ./cmd/cfs ./cmd/cfs-perf ./test/internal/restrict
 	@hack/figures.sh $(FIGURES_FLAGS)
 
+.PHONY: benchmarks
+benchmarks: deps build smb ## measure the single layers into bin/benchmarks; BENCHMARKS=names selects some (as root, on an idle machine)
+	@hack/deps.sh smb
+	@# The measurements run without a network, so this downloads what they need.
+	CGO_ENABLED=0 $(GO) list -deps -test ./... >/dev/null
+	CGO_ENABLED=0 GOBIN=$(CURDIR)/bin $(GO) install "$$($(GO) list -m -f '{{.Path}}/cmd/versitygw@{{.Version}}' github.com/versity/versitygw)"
+	@hack/benchmarks.sh $(BENCHMARKS)
+
 .PHONY: pictures
 pictures: deps-browser ## take the published dashboard picture and flame graph under load (as root, on an idle machine; TRIAL=1 publishes nothing)
 	CGO_ENABLED=0 $(GO) build -o bin/ ./cmd/cfs ./cmd/cfs-perf
