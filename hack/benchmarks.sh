@@ -29,6 +29,7 @@ fuse          perf bench fuse --runtime 500ms
 meta          gate meta
 meta-tls      perf bench meta --shape create,tls --runtime 1s
 apply         gobench ./raftmeta ApplyThread -benchtime 1x
+apply-file    gobench ./raftmeta ApplyFile -benchtime 200000x
 nfs           hack/bench-nfs.sh --rounds 5 --file 512MiB --runtime 1s
 s3            hack/bench-s3.sh --rounds 5 --keys 0 --runtime 1s
 smb           perf bench smb --file 512MiB --files 20000 --runtime 1s

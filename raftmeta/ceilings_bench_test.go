@@ -20,12 +20,12 @@ const (
 
 // BenchmarkApplyThread reports the CPU time that a voter's apply thread spends on one file or
 // stripe. Its inverse is the ceiling of a cluster, because more cores do not raise it.
+// BenchmarkApplyFile measures creates.
 func BenchmarkApplyThread(b *testing.B) {
 	for _, work := range []struct {
 		name    string
 		prepare func(*workbench) (run func())
 	}{
-		{"create", func(w *workbench) func() { return func() { w.smallFiles() } }},
 		{"stripe", prepareStripes},
 		{"atime", prepareFirstReads},
 		{"remove", func(w *workbench) func() { w.smallFiles(); return w.removeSmallFiles }},
