@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	// A data set has shardsPerClient files of shardExtents for each client of the farm.
-	shardsPerClient = 4
+	// A data set has shardsPerClient files of shardExtents for each client of the farm. Removing
+	// fewer leaves the small farm's profile too few samples for a ratio.
+	shardsPerClient = 16
 	shardExtents    = 60
 	// Every walkerShare-th client lists a tree of treeFiles before the job ends.
 	walkerShare = 50

@@ -1,7 +1,6 @@
 package farm
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -31,6 +30,8 @@ var (
 const (
 	// maxGrowth is how many times its cost in a tenth of the farm an operation may take in the whole.
 	maxGrowth = 2
+	// smallRuns is how often the tenth is measured.
+	smallRuns = 5
 	// heapLimit keeps the process within 16 GiB.
 	heapLimit = 11 << 30
 	// A job imports libraryFiles, and each of its clients saves checkpointFiles.
@@ -84,7 +85,7 @@ func TestFarm(t *testing.T) {
 	}
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(heapLimit))
 	p := newProfiler(t)
-	tenth := medianRun(t, p, size{servers: 10, drives: 12, racks: 10, clients: 100})
+	tenth := meanRun(t, p, size{servers: 10, drives: 12, racks: 10, clients: 100})
 	full := runScenarios(t, p, size{servers: 10 * *fullTenths, drives: 12, racks: 10, clients: 100 * *fullTenths})
 	var table strings.Builder
 	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
@@ -108,16 +109,20 @@ type result struct {
 	cpuEach, bytesEach float64 // in seconds and bytes
 }
 
-// medianRun runs the scenarios three times, and returns the result of each with the median CPU
-// time. A small farm's profile has a few dozen samples, so one run is often off by a quarter.
-func medianRun(t *testing.T, p *profiler, s size) (medians []result) {
-	a, b, c := runScenarios(t, p, s), runScenarios(t, p, s), runScenarios(t, p, s)
-	for i := range scenarios {
-		runs := []result{a[i], b[i], c[i]}
-		slices.SortFunc(runs, func(x, y result) int { return cmp.Compare(x.cpuEach, y.cpuEach) })
-		medians = append(medians, runs[1])
+// meanRun runs the scenarios smallRuns times, and returns the mean result of each. The profile of
+// a short scenario in a small farm has about ten samples, so one run is often off by a third.
+func meanRun(t *testing.T, p *profiler, s size) []result {
+	means := make([]result, len(scenarios))
+	for range smallRuns {
+		for i, r := range runScenarios(t, p, s) {
+			mean := &means[i]
+			mean.cpu += r.cpu / smallRuns
+			mean.bytes += r.bytes / smallRuns
+			mean.cpuEach += r.cpuEach / smallRuns
+			mean.bytesEach += r.bytesEach / smallRuns
+		}
 	}
-	return medians
+	return means
 }
 
 func runScenarios(t *testing.T, p *profiler, s size) (results []result) {
