@@ -54,7 +54,7 @@ func TestUpdate(t *testing.T) {
 	for name, want := range map[string]string{
 		"summary": `
 Against the fastest other file system, A leads in 1 of 6 jobs, ties in 1 and loses in 4.
-A difference counts only if the rounds do not overlap. The table includes the largest of both kinds.
+A difference counts only if it holds across all rounds of a job. The table includes the largest leads and losses.
 
 | job | A | B | A against the fastest rival |
 |---|---|---|---|

@@ -83,7 +83,7 @@ func (t tables) summary(all []workload) string {
 	if compared := len(all) - len(byOutcome[uncompared]); compared > 0 {
 		text += fmt.Sprintf("Against the fastest other file system, %s leads in %d of %s, ties in %d and loses in %d.\n",
 			t.Systems[0].Title, len(byOutcome[leads]), units.Count(compared, "job"), len(byOutcome[ties]), len(byOutcome[loses]))
-		text += "A difference counts only if the rounds do not overlap. The table includes the largest of both kinds.\n"
+		text += "A difference counts only if it holds across all rounds of a job. The table includes the largest leads and losses.\n"
 	}
 	fixed := []workload{coldRead, checkpoint}
 	largest := func(o outcome) []workload {
