@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
@@ -115,7 +117,8 @@ func TestFileBackupRestoresLongListOfDirectoriesAndLinks(t *testing.T) {
 		must(t, os.Symlink("tree/edited", name+".symlink"))
 	}
 	harness.Shell(t, dir, `ln tree/link third; mkfifo fifo tree/projects/fifo; setfacl -b tree/projects/fifo
-		chown -h 7:8 0.symlink; touch -h -d @1000000000 0.symlink 0; setfattr -h -n trusted.note -v t 0.symlink; echo x >unlisted`)
+		chown -h 7:8 0.symlink; touch -h -d @1000000000 0.symlink 0; echo x >unlisted`)
+	must(t, unix.Lsetxattr(dir+"/0.symlink", "trusted.note", []byte("t"), 0))
 	cli.ok(nil, "create", "/p", repo)
 	harness.Shell(t, dir, fmt.Sprintf("rm unlisted; ls >%q", list))
 
