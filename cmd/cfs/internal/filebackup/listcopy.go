@@ -100,7 +100,7 @@ func (c *listCopier) copyPlainFiles(ctx context.Context, s *selection) {
 			continue
 		}
 		c.group.Go(func() error {
-			switch info, err := c.from.Lstat(name); {
+			switch info, err := lstat(c.from, name); {
 			case errors.Is(err, fs.ErrNotExist):
 			case err != nil:
 				c.record(name, err)
@@ -120,7 +120,7 @@ func (c *listCopier) copyTree(ctx context.Context, listed escaped, name string) 
 	if ctx.Err() != nil {
 		return
 	}
-	switch info, err := c.from.Lstat(name); {
+	switch info, err := lstat(c.from, name); {
 	case err != nil:
 		c.record(name, err)
 	case info.IsDir():
@@ -163,7 +163,7 @@ func (c *listCopier) hasDir(dir string) (bool, error) {
 	if found, err := c.hasDir(path.Dir(dir)); !found {
 		return false, err
 	}
-	info, err := c.from.Lstat(dir)
+	info, err := lstat(c.from, dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
@@ -319,16 +319,16 @@ func copyAttrs(dst, src *os.File) error {
 }
 
 func copyXattrs(dst, src string) error {
-	if n, err := unix.Listxattr(src, nil); err != nil || n == 0 {
+	if n, err := listXattrs(src, nil); err != nil || n == 0 {
 		return err
 	}
 	buf := make([]byte, maxXattrBytes)
-	n, err := unix.Listxattr(src, buf)
+	n, err := listXattrs(src, buf)
 	if err != nil {
 		return err
 	}
 	for name := range strings.SplitSeq(strings.TrimSuffix(string(buf[:n]), "\x00"), "\x00") {
-		n, err := unix.Getxattr(src, name, buf)
+		n, err := getXattr(src, name, buf)
 		if err == nil {
 			err = unix.Setxattr(dst, name, buf[:n], 0)
 		}

@@ -78,7 +78,7 @@ func (l *locator) walk(ctx context.Context, dir string) {
 		if ctx.Err() != nil || !l.wanted[restic.JSONName(name)] {
 			continue
 		}
-		switch info, err := l.repository.Lstat(name); {
+		switch info, err := lstat(l.repository, name); {
 		case err != nil:
 			l.warn(fmt.Sprintf("cannot examine %q in the repository: %v", name, err))
 		case info.IsDir():

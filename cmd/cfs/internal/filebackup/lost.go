@@ -285,7 +285,7 @@ func (r *lostRestore) checkReaders(ctx context.Context, f *lostFile, src *os.Fil
 		return err
 	}
 	oldACL := make([]byte, maxXattrBytes)
-	n, err := syscall.Getxattr(procPath(src), cfs.XattrACLAccess, oldACL)
+	n, err := getXattr(procPath(src), cfs.XattrACLAccess, oldACL)
 	if err != nil && !errors.Is(err, syscall.ENODATA) {
 		return fmt.Errorf("cannot read the ACL of its copy: %w", err)
 	}
