@@ -58,9 +58,11 @@ mount -t nfs -o vers=3,proto=tcp storage-a-1:/data /mnt/cfs-nfs
 sha256sum </mnt/cfs-nfs/typed`), sum)
 	})
 	for _, node := range []string{"orchestrator", "storage-a-1", "storage-a-2"} {
-		wantText(t, l.typeLine(node, "curl http://storage-a-1:9800/metrics | grep claudefs"), "claudefs_cluster_")
+		wantText(t, l.typeLine(node, "curl http://storage-a-1:9800/metrics | grep claudefs"), "claudefs_raft_is_leader")
 		wantText(t, l.typeLine(node, `cfs admin trace --since 1h --filter "replication"`), "site-b")
 	}
+	// Only the leader exports the metrics of the cluster, and any server may lead after the restarts.
+	wantText(t, l.typeLine("orchestrator", "curl -fs 'http://storage-a-[1-3]:9800/metrics'"), "claudefs_cluster_")
 	t.Run("Orchestrator", func(t *testing.T) { testOrchestrator(l.in(t), status) })
 	l.downAll()
 }
