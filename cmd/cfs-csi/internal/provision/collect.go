@@ -140,7 +140,7 @@ func (p *Provisioner) emptyTrash(ctx context.Context, class dir) error {
 // removeTree removes an entry and all below it, except for the directories that have snapshots.
 func removeTree(ctx context.Context, fs *client.Client, parent cfs.Ino, e cfs.Dirent) error {
 	if e.Mode&cfs.ModeType != cfs.ModeDir {
-		return fs.Unlink(ctx, cfs.Cred{}, parent, e.Name)
+		return removeFile(ctx, fs, parent, e.Name)
 	}
 	err := forEachEntry(ctx, fs, e.Ino, func(child cfs.Dirent) error { return removeTree(ctx, fs, e.Ino, child) })
 	if err != nil {
@@ -150,6 +150,16 @@ func removeTree(ctx context.Context, fs *client.Client, parent cfs.Ino, e cfs.Di
 		return err
 	}
 	return nil
+}
+
+// removeFile removes an entry that is not a directory.
+func removeFile(ctx context.Context, fs *client.Client, parent cfs.Ino, name string) error {
+	// A removal is batched only if the file's attributes are cached, and a listing may leave them
+	// out. The lookup then fetches them, together with those of the next entries.
+	if _, err := fs.Lookup(ctx, parent, name); err != nil {
+		return err
+	}
+	return fs.Unlink(ctx, cfs.Cred{}, parent, name)
 }
 
 // forEachEntry visits all entries of a directory, and returns the first error that is not due to a

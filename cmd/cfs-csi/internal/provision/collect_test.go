@@ -1,9 +1,11 @@
 package provision
 
 import (
+	"errors"
 	"log/slog"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -238,6 +240,31 @@ func FuzzOwnerOf(f *testing.F) {
 		got, ok := ownerOf(want.uniqueName(volume))
 		if valid := volume != "" && !strings.Contains(volume, "@"); ok != valid || ok && got != want {
 			t.Errorf("volume %q: got %v and %v, want %v and %v", volume, got, ok, want, valid)
+		}
+	})
+}
+
+func TestRemoveTreeBatchesFilesThatWereListedWithoutAttributes(t *testing.T) {
+	withSite(t, func(s site) {
+		const files, maxCommands = 500, 50
+		ctx, cfg := s.t.Context(), client.Config{WriteBehind: true}
+		writer, purger := s.NewClient(s.t, cfg), s.NewClient(s.t, cfg)
+		tree := must(writer.Create(ctx, cfs.Cred{}, cfs.RootIno, "tree", cfs.ModeDir|0o755, 0, "", true))
+		for i := range files {
+			must(writer.Create(ctx, cfs.Cred{}, tree.Ino, strconv.Itoa(i), cfs.ModeRegular|0o644, 0, "", true))
+		}
+		check(writer.SyncAll(ctx))
+		// This listing lacks the attributes, as one does if the writer returns its leases too slowly.
+		check(purger.OpenDirStream(tree.Ino).Read(ctx, 0, false, func(cfs.Dirent, uint64) bool { return true }))
+
+		before := must(s.Admin.Status(ctx)).CommitIndex
+		check(removeTree(ctx, purger.Client, cfs.RootIno, cfs.Dirent{Name: "tree", Ino: tree.Ino, Mode: tree.Mode}))
+		check(purger.SyncAll(ctx))
+		if commands := must(s.Admin.Status(ctx)).CommitIndex - before; commands > maxCommands {
+			s.t.Errorf("removing %d files took %d commands, want at most %d", files, commands, maxCommands)
+		}
+		if _, err := writer.Lookup(ctx, cfs.RootIno, "tree"); !errors.Is(err, cfs.NotFound) {
+			s.t.Errorf("looking up the removed tree returned %v", err)
 		}
 	})
 }
