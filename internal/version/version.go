@@ -4,7 +4,7 @@ package version
 import "runtime/debug"
 
 // Current is the version of this source tree. hack/package.sh reads it from this line.
-const Current = "0.6.0"
+const Current = "0.7.0"
 
 // Release is the name of the first release, whose binaries do not report a version.
 const Release = "641886e"

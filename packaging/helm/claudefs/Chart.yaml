@@ -1,5 +1,5 @@
 apiVersion: v2
 name: claudefs
 description: The CSI driver of ClaudeFS
-version: 0.6.0
+version: 0.7.0
 kubeVersion: ">=1.26.0-0"

@@ -37,6 +37,7 @@ func All() []Release {
 		{"0.3.0", "88c346a5", 14, "0.3.0", []string{"level14-0.3.0", "level14-0.3.0-encrypted"}},
 		{"0.4.0", "c2c1237d", 20, "0.4.0", []string{"level20-0.4.0", "level20-0.4.0-encrypted"}},
 		{"0.5.0", "1cdcb86e", 21, "0.5.0", []string{"level21-0.5.0", "level21-0.5.0-encrypted"}},
+		{"0.6.0", "ee91271b", 22, "0.6.0", []string{"level22-0.6.0", "level22-0.6.0-encrypted"}},
 	}
 }
 
