@@ -67,9 +67,11 @@ const (
 	// LevelSafeguards adds claims that outlast the removal of their name, OpResetTime, the record of
 	// outages, access times under read-only grants, and Reserve.ExcessBytes.
 	LevelSafeguards
+	// LevelDurability is the level of release 0.7.0. Its state equals that of LevelSafeguards.
+	LevelDurability
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelSafeguards
+	MaxLevel = LevelDurability
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.
