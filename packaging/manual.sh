@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Copies the README and the manual, without the developer pages, into DIR. A link to a file that is
-# not copied becomes text that names the file in the source tree.
+# Copies the README, the changelog and the manual, without the developer pages, into DIR. A link to
+# a file that is not copied becomes text that names the file in the source tree.
 #   usage: packaging/manual.sh DIR
 set -euo pipefail
 out=$(realpath -m "${1:?usage: packaging/manual.sh DIR}")
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 mkdir -p "$out"
-find README.md SECURITY.md LICENSE docs -path docs/dev -prune -o -type f -exec cp --parents --no-preserve=mode -t "$out" {} +
+find README.md CHANGELOG.md SECURITY.md LICENSE docs -path docs/dev -prune -o -type f -exec cp --parents --no-preserve=mode -t "$out" {} +
 
 cd "$out"
 shopt -s globstar

@@ -32,9 +32,9 @@ func TestPackagedLinks(t *testing.T) {
 func TestUserPagesDescribeThePresent(t *testing.T) {
 	history := regexp.MustCompile(`\bTest[A-Z]\w+|(?i:feature\s+level|first\s+release)|641886e|2f415c6`)
 	for name, text := range readPages(t, os.DirFS(root)) {
-		exempt := strings.HasPrefix(name, "docs/dev/") || slices.Contains([]string{"CONTRIBUTING.md", "docs/operate/upgrade.md", metricsPage}, name)
+		exempt := strings.HasPrefix(name, "docs/dev/") || slices.Contains([]string{"CHANGELOG.md", "CONTRIBUTING.md", "docs/operate/upgrade.md", metricsPage}, name)
 		if found := history.FindString(text); found != "" && !exempt {
-			t.Errorf("%s mentions %q, which belongs in docs/dev or the page on upgrades", name, found)
+			t.Errorf("%s mentions %q, which belongs in docs/dev, the changelog or the page on upgrades", name, found)
 		}
 	}
 }
