@@ -395,3 +395,25 @@ func testStaleCreateReplyGrantsNoLease(t *testing.T) {
 		t.Error("the reply granted a lease of an expired session")
 	}
 }
+
+// A new leader knows only of the leases that the client has listed, and of those that it grants.
+func TestLeaseThatMissedTheListIsReturned(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		cl := newCluster(t, oneDevice)
+		c := cl.mount(t, exclusiveLeases)
+		deliver := client.LateCreateReply(c)
+		create := cfs.Op{Kind: cfs.OpCreate, Dir: cfs.RootIno, Name: "late", Lease: true, Attr: cfs.Attr{Mode: cfs.ModeRegular}}
+		late := submit(t, c, create).Results[0].Attr
+		cl.restartLeader()
+		time.Sleep(5 * time.Second)
+		deliver(&late, true)
+		if client.HoldsExclusive(c, late.Ino) {
+			t.Error("the client uses a lease that the leader has not indexed")
+		}
+		a, err := c.Create(t.Context(), me, cfs.RootIno, "new", cfs.ModeRegular|0o644, 0, "", true)
+		must(t, err)
+		if !client.HoldsExclusive(c, a.Ino) {
+			t.Error("the client has returned a lease of the new leader")
+		}
+	})
+}

@@ -79,11 +79,14 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 	})
 }
 
-// serveSync commits the buffered changes, or for a purge only the access times.
+// serveSync commits the buffered changes, or those that a purge or a rename needs.
 func (c *Client) serveSync(epoch uint64, r *wirepb.Recall, ack *wirepb.Ack) {
-	if r.Idle {
+	switch {
+	case r.Idle:
 		c.reportReads(epoch, ack)
-	} else {
+	case r.Ino != 0:
+		c.commitForRename(epoch, ack)
+	default:
 		c.syncFor(epoch, r.MapVersion, ack)
 	}
 }

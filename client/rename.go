@@ -5,7 +5,10 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/internal/loss"
+	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // prepareRename orders the dirty data of a file before its rename over another, so that one of them
@@ -117,4 +120,17 @@ func (n *inode) renamedIn(dir *cfs.Attr) bool {
 		n.attr.CtimeNS, n.renamed = dir.CtimeNS, lastRename{dir.CtimeNS, dir.Gen}
 	}
 	return true
+}
+
+// commitForRename commits the closed data and the queued changes, because another client renames a
+// directory in whose tree this one has exclusive leases. While the devices are full, it does not
+// answer.
+func (c *Client) commitForRename(epoch uint64, ack *wirepb.Ack) {
+	if err := session.RetryWhileFull(func() error { return c.queue.AwaitAll(c.ctx) }); err != nil {
+		c.log.Debug("failed to commit for another client's rename; the leader will ask again", "err", err)
+		c.leases.Unclaim(ack.Id)
+		return
+	}
+	ack.Kind = uint32(wire.AckSynced)
+	c.leases.Acknowledge(epoch, ack)
 }

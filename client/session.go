@@ -27,6 +27,8 @@ func (c *Client) sessionHooks() session.Hooks {
 		},
 		Syncing:    func() { c.syncing.set(syncGrace) },
 		EpochEnded: c.endEpoch,
+
+		ExclusiveLeases: c.exclusive.list,
 		Expiring: func(old *session.Session) {
 			c.salvage.begin(c.lastLinks(c.inodes.all()), old.Absence() != 0)
 			c.locksLost(old)

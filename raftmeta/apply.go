@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/admission"
+	"github.com/claudefs/claudefs/raftmeta/internal/holders"
 	"github.com/claudefs/claudefs/raftmeta/internal/nameindex"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 )
@@ -59,6 +60,7 @@ type effects struct {
 	services   []cfs.SessionID // that have taken or lost a service
 	locks      []cfs.Ino       // inodes whose locks have changed
 	entries    []nameindex.Change
+	places     []holders.Change
 	answers    []answer
 	bytes      int64 // of the entries' data
 	timeNS     int64 // of the state, or 0 if no entry has a command
@@ -243,6 +245,9 @@ func (l *loop) applyCommand(b kv.Batch, e *pb.Entry, p *proposal, eff *effects) 
 		l.machine.ChangedEntries(func(dir cfs.Ino, name []byte, removed bool) {
 			eff.entries = append(eff.entries, nameindex.Change{Dir: dir, Name: string(name), Removed: removed})
 		})
+		for place := range l.machine.ChangedLeasePlaces {
+			eff.places = append(eff.places, holders.Change{LeasePlace: place, By: cmd.Session})
+		}
 	}
 	eff.mapChanged, eff.freed = eff.mapChanged || l.machine.ChangedMap(), eff.freed || l.machine.FreedStripes()
 	eff.mapEdits.Note(&l.machine)
@@ -296,6 +301,7 @@ func (l *loop) publish(eff *effects, term uint64) error {
 	}
 	if ls := l.n.leading.Load(); ls != nil {
 		ls.noteSessions(eff.sessions)
+		ls.leases.holders.Apply(eff.places)
 		if len(eff.replays) > 0 {
 			if err := ls.host.View(func(r fsm.Reader) error { return ls.replays.load(r, eff.replays...) }); err != nil {
 				return err

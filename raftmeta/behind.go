@@ -18,6 +18,8 @@ type found struct {
 	owners []owned     // who owns what the command names by number
 	loses  []cfs.Ino   // by operation: what loses a name, 0 for nothing
 	names  map[nameOf]cfs.Attr
+
+	renamed []cfs.Ino // directories
 }
 
 type nameOf struct {
@@ -60,6 +62,10 @@ func (f *found) op(i int) {
 		exchange := op.Flags&cfs.RenameExchange != 0
 		f.change(&src, false)
 		lost = f.change(&dst, !exchange && dst.Ino != src.Ino)
+		f.noteRenamed(op, &src)
+		if exchange {
+			f.noteRenamed(op, &dst)
+		}
 		f.put(op.NewDir, op.NewName, src)
 		if !exchange {
 			dst = cfs.Attr{}
@@ -71,6 +77,14 @@ func (f *found) op(i int) {
 			f.loses = make([]cfs.Ino, len(f.c.Ops))
 		}
 		f.loses[i] = lost
+	}
+}
+
+// noteRenamed records an inode that op moves, if it is a directory. No client queues such a rename,
+// and a queued one must not wait for another client.
+func (f *found) noteRenamed(op *cfs.Op, a *cfs.Attr) {
+	if a.IsDir() && !op.Lease {
+		f.renamed = append(f.renamed, a.Ino)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/internal/planted"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/admission"
+	"github.com/claudefs/claudefs/raftmeta/internal/holders"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/raftmeta/lease"
 	"github.com/claudefs/claudefs/wire"
@@ -34,6 +35,7 @@ type leases struct {
 	isBackground func(cfs.SessionID) bool
 	renewals     sync.Map     // *renewal by cfs.SessionID; changed under mu
 	deferred     deferredWork // for mu
+	holders      *holders.Index
 
 	mu       leaseLock
 	expiry   *time.Timer   // calls tickLocked; nil until it is needed
@@ -54,10 +56,12 @@ func newLeases(n *Node, term uint64, open []fsm.Session, ended <-chan struct{}) 
 		Term: term, LeaseTime: n.cfg.LeaseTime, ShareTime: shareTime, AskAgain: recallAgain,
 		MaxKeys: maxSessionLeases, MaxAll: n.cfg.MaxLeases, MaxOpens: maxSessionOpens, StepWork: leaseStepWork,
 	})
+	l.holders = holders.New()
 	l.mu.l = l
 	l.deferred.lock, l.deferred.onAcquire = &l.mu, l.noteLockWait
 	for _, s := range open {
 		l.t.AddSession(s.ID, isService(s.Name))
+		l.holders.Add(s.ID, holders.Knowledge(isService(s.Name))) // A service has no user's data.
 	}
 	return l
 }
@@ -72,8 +76,10 @@ func (l *leases) note(changes []sessionChange) {
 		if c.ended {
 			l.t.EndSession(c.id)
 			l.renewals.Delete(c.id)
+			l.holders.Remove(c.id)
 		} else {
 			l.t.AddSession(c.id, true)
+			l.holders.Add(c.id, holders.Complete)
 		}
 	}
 	l.settleLocked()
@@ -92,6 +98,18 @@ func (l *leases) suspend(id cfs.SessionID) (s fsm.Suspension) {
 	defer l.mu.Unlock()
 	s.Written, s.Complete = l.t.SuspendWritten(id, cfs.MaxXattrValue/8) // More do not fit in the record.
 	return s
+}
+
+// setAbsent follows the start or the end of a session's absence.
+func (l *leases) setAbsent(id cfs.SessionID, absent bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.t.SetAbsent(id, absent)
+	if absent {
+		l.holders.Remove(id)
+	} else if l.t.Known(id) { // Other sessions may have taken any of its leases meanwhile.
+		l.holders.Add(id, holders.Incomplete)
+	}
 }
 
 // settle waits until no session can have a lease of an earlier leader.
@@ -259,15 +277,14 @@ type change struct {
 	takes bool         // it acquires an exclusive lease
 	// opened are the files that it has open for writing until it ends; see openReplaced.
 	opened []cfs.Ino
+	// published are the renamed directories whose closed data it has waited for.
+	published []cfs.Ino
 }
 
 // begin returns when the command, whose encoding is body, may be proposed, with the encoding
 // to propose. The change is nil for a command that touches nothing that is leased.
 func (l *leases) begin(ctx context.Context, c *cfs.Command, body []byte) (*change, []byte, error) {
 	if err := l.settle(ctx); err != nil {
-		return nil, nil, err
-	}
-	if err := l.commitPublished(ctx, c); err != nil {
 		return nil, nil, err
 	}
 	if err := l.admitCommand(ctx, c); err != nil {
@@ -336,6 +353,13 @@ func (ch *change) clear(ctx context.Context, look bool) error {
 			}
 			continue
 		}
+		if len(found.renamed) > 0 {
+			if err := ch.publish(ctx, found.renamed); err != nil {
+				return err
+			}
+			round-- // No owner has been asked yet.
+			continue
+		}
 		if len(found.owned) == 0 {
 			if err := l.wait(ctx, id, &ch.Wait, ch.Leave); err != nil {
 				return err
@@ -364,13 +388,14 @@ func (l *leases) look(ch *change) (f *found, sure bool, err error) {
 	if f, err = l.n.behind(ch.cmd); err != nil {
 		return nil, false, err
 	}
+	f.renamed = ch.unpublished(f.renamed)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.acquired != acquired {
 		return f, false, nil
 	}
 	l.learnLocked(f.owners)
-	if len(f.owned) > 0 {
+	if len(f.owned) > 0 || len(f.renamed) > 0 {
 		return f, true, nil
 	}
 	if l.t.Add(&ch.Change, f.keys, l.now()) {

@@ -2,66 +2,59 @@ package raftmeta
 
 import (
 	"context"
+	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/lease"
+	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// maxPublishedEntries bounds the entries that are examined below a renamed directory.
-const maxPublishedEntries = 16 << 10
+// A close returns before its commit only under an exclusive lease. So before a directory is
+// renamed, each other session with such a lease in that tree commits its closed data and its queued
+// changes. One request for each session is enough, and it leaves the leases where they are, so a
+// client that keeps writing cannot hold the rename up.
 
-// commitPublished makes other sessions commit the files below the directories that a command
-// renames, at a site that replicates. Many clients may write a checkpoint that one then publishes,
-// and the other site must not see its name before its data.
-func (l *leases) commitPublished(ctx context.Context, c *cfs.Command) error {
-	var dirs []cfs.Query
-	for i := range c.Ops {
-		op := &c.Ops[i]
-		if op.Kind != cfs.OpRename || op.Lease || !l.n.Map().Settings.Replicated {
-			continue
-		}
-		moved := []nameOf{{op.Dir, op.Name}}
-		if op.Flags&cfs.RenameExchange != 0 {
-			moved = append(moved, nameOf{op.NewDir, op.NewName})
-		}
-		for _, at := range moved {
-			a, err := l.namespace(ctx, &cfs.Query{Kind: cfs.QueryLookup, Dir: at.dir, Name: at.name, Session: c.Session})
-			if err != nil {
-				return err
-			}
-			if a.Attr.IsDir() {
-				dirs = append(dirs, cfs.Query{Dir: a.Attr.Ino})
-			}
-		}
+// unpublished returns those of the directories whose closed data the change has yet to wait for.
+func (ch *change) unpublished(renamed []cfs.Ino) []cfs.Ino {
+	if len(renamed) == 0 || !ch.l.holders.HasOthers(ch.cmd.Session) {
+		return nil
 	}
-	return l.recallBelow(ctx, c.Session, dirs)
+	return slices.DeleteFunc(renamed, func(dir cfs.Ino) bool { return slices.Contains(ch.published, dir) })
 }
 
-// recallBelow recalls other sessions' exclusive leases in trees, breadth first. Each query names a
-// directory, and the entry to continue after.
-func (l *leases) recallBelow(ctx context.Context, id cfs.SessionID, dirs []cfs.Query) error {
-	for seen := 0; len(dirs) > 0 && seen < maxPublishedEntries; dirs = dirs[1:] {
-		q := dirs[0]
-		q.Kind, q.Session, q.WithAttrs = cfs.QueryReadDir, id, true
-		s := &asked{l: l, q: &q}
-		err := s.readRecalling(ctx)
-		if err == nil {
-			for i := range s.listedOwned {
-				s.listedOwned[i].kind = lease.Exclusive
-			}
-			err = l.recallOwners(ctx, id, &s.wait, s.listedOwned, func() bool { return !s.wait.Waiting() })
-		}
-		if l.cancel(&s.wait); err != nil {
-			return err
-		}
-		for _, e := range s.a.Entries {
-			if q.Name, seen = e.Name, seen+1; e.Mode&cfs.ModeType == cfs.ModeDir {
-				dirs = append(dirs, cfs.Query{Dir: e.Ino})
-			}
-		}
-		if s.a.More {
-			dirs = append(dirs, q)
-		}
+// publish waits until the data that other clients have closed in some trees is committed.
+//
+// This cannot deadlock. A client's commit queue never waits for a rename of a directory, and the
+// change has not acquired anything yet that a commit could follow.
+func (ch *change) publish(ctx context.Context, dirs []cfs.Ino) error {
+	l := ch.l
+	ch.published = append(ch.published, dirs...)
+	writers, err := l.holders.Find(l.n.raftLog.View, dirs, ch.cmd.Session)
+	if err != nil || len(writers) == 0 {
+		return err
 	}
-	return nil
+	return l.awaitSyncs(ctx, ch.cmd.Session, writers, func(w *lease.Wait, id cfs.SessionID) {
+		l.t.SyncClosed(w, id, dirs[0], l.now())
+	})
+}
+
+// loadListed passes the exclusive leases that a watch lists to the index. It does not wait for
+// that, because the watch also answers recalls, which must not become overdue.
+func (l *leases) loadListed(m *wirepb.Watch) {
+	id := cfs.SessionID(m.Session)
+	l.mu.Lock()
+	current := l.t.IsEpoch(id, m.Epoch)
+	l.mu.Unlock()
+	if !current { // An earlier leader may have granted more leases after the list was made.
+		return
+	}
+	listed := make([]cfs.Ino, len(m.Exclusive.Inos))
+	for k, i := range m.Exclusive.Inos {
+		listed[k] = cfs.Ino(i)
+	}
+	go func() {
+		if err := l.holders.Load(l.n.raftLog.View, id, listed); err != nil && !l.over() {
+			l.n.cfg.Logger.Warn("cannot index the exclusive leases of a session", "session", id, "err", err)
+		}
+	}()
 }

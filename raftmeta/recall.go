@@ -13,6 +13,10 @@ import (
 // maxAcks bounds the answers in one watch.
 const maxAcks = 4 * maxWatchRecalls
 
+// maxListedLeases bounds the exclusive leases in one watch. It is twice what a client holds before it
+// stops asking for more.
+const maxListedLeases = 128 << 10
+
 // serveWatch takes a session's answers to recalls, and waits a while for new recalls. A later
 // watch of the session takes its place: this one then answers at once.
 func (n *Node) serveWatch(ctx context.Context, r *wire.Request) (wire.Response, error) {
@@ -23,12 +27,18 @@ func (n *Node) serveWatch(ctx context.Context, r *wire.Request) (wire.Response, 
 	if len(m.Acks) > maxAcks {
 		return wire.Response{}, cfs.Errorf("watch", cfs.BadRequest, "%d acknowledgements exceed the limit of %d", len(m.Acks), maxAcks)
 	}
+	if listed := len(m.Exclusive.GetInos()); listed > maxListedLeases {
+		return wire.Response{}, cfs.Errorf("watch", cfs.BadRequest, "%d exclusive leases exceed the limit of %d", listed, maxListedLeases)
+	}
 	ls := n.leading.Load()
 	if ls == nil {
 		return wire.Response{}, n.notLeader("watch")
 	}
 	if _, err := ls.keys.Check(cfs.SessionID(m.Session), r.Peer); err != nil {
 		return wire.Response{}, err
+	}
+	if m.Exclusive != nil {
+		ls.leases.loadListed(&m)
 	}
 	reply, err := ls.leases.watch(ctx, &m)
 	if cfs.KindOf(err) == cfs.NoSession { // which is final: make sure that this node still leads
@@ -42,6 +52,7 @@ func (n *Node) serveWatch(ctx context.Context, r *wire.Request) (wire.Response, 
 	if err != nil {
 		return wire.Response{}, err
 	}
+	reply.ListExclusive = ls.leases.holders.NeedsList(cfs.SessionID(m.Session))
 	n.expediteRecalled(cfs.SessionID(m.Session), r.Peer, reply.Recalls)
 	for _, recall := range reply.Recalls {
 		if lease.Kind(recall.Kind) == lease.Sync {

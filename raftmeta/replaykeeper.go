@@ -34,9 +34,7 @@ func (k *replayKeeper) load(r fsm.Reader, ids ...cfs.SessionID) error {
 			return s.absence != old
 		})
 		if changed {
-			k.leases.mu.Lock()
-			k.leases.t.SetAbsent(id, record.Absence != 0)
-			k.leases.mu.Unlock()
+			k.leases.setAbsent(id, record.Absence != 0)
 		}
 	}
 	return nil

@@ -31,18 +31,29 @@ func (ls *leaderState) syncSelected(ctx context.Context, selected func(*fsm.Sess
 	if err != nil {
 		return err
 	}
-	l, start := ls.leases, time.Now()
+	var ids []cfs.SessionID
+	for _, s := range open {
+		if !isService(s.Name) && selected(&s) {
+			ids = append(ids, s.ID)
+		}
+	}
+	l := ls.leases
+	return l.awaitSyncs(ctx, 0, ids, func(w *lease.Wait, id cfs.SessionID) { l.t.Sync(w, id, l.now()) })
+}
+
+// awaitSyncs calls ask for each of the sessions, with the lock held, and waits for their answers on
+// behalf of a session.
+func (l *leases) awaitSyncs(ctx context.Context, waiter cfs.SessionID, ids []cfs.SessionID, ask func(*lease.Wait, cfs.SessionID)) error {
+	start := time.Now()
 	var w lease.Wait
 	defer l.cancel(&w)
 	l.mu.Lock()
-	for _, s := range open {
-		if !isService(s.Name) && selected(&s) {
-			l.t.Sync(&w, s.ID, l.now())
-			l.mu.yield()
-		}
+	for _, id := range ids {
+		ask(&w, id)
+		l.mu.yield()
 	}
 	l.mu.Unlock()
-	if err := l.wait(ctx, 0, &w, func() bool { return !w.Waiting() }); err != nil {
+	if err := l.wait(ctx, waiter, &w, func() bool { return !w.Waiting() }); err != nil {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if late := w.Awaited(); ctx.Err() != nil && len(late) > 0 {

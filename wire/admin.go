@@ -105,7 +105,8 @@ const (
 	RecallShare
 	// RecallSync asks the session to commit everything that it has buffered, and to fetch the cluster
 	// map: AckSynced. An older client answers AckDropped and does nothing. With Idle, it asks only
-	// for the access times and the current UseReport.
+	// for the access times and the current UseReport. With {Ino}, a directory that is about to be
+	// renamed, it asks only for the closed data and the queued changes; 0.6.0 commits everything.
 	RecallSync
 	// RecallRanges ends the session's range leases on {Ino}. It commits their data, and answers AckDropped.
 	RecallRanges

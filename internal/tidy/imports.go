@@ -62,6 +62,7 @@ var importTable = []row{
 	{"raftmeta/kv", []string{"raftmeta/fsm", "internal/durable", "internal/masterkey", "cfs"}, "a KV implements what the machine asks for"},
 	{"raftmeta/wal", []string{"internal/durable", "internal/masterkey", "internal/planted", "cfs"}, "the log carries bytes and knows no commands"},
 	{"raftmeta/internal/nameindex", []string{"cfs"}, "the index gets listings and changes from the leader"},
+	{"raftmeta/internal/holders", []string{"raftmeta/fsm", "cfs"}, "the index gets its changes and its view of the state from the leader"},
 	{"internal/rowpack", []string{"internal/ops", "cfs"}, "the restriper and the separation of volumes relocate rows in the same way"},
 	{"raftmeta/lease", []string{"internal/stride", "cfs"}, "the table is pure: a transcript says all that it does"},
 	{"raftmeta/fsm", []string{"internal/ops", "internal/use", "perm", "internal/layout", "internal/placement", "internal/repl", "cfs"}, "the machine is pure: every replica and every replay computes the same state"},

@@ -20,6 +20,14 @@ func (t *Table) Sync(w *Wait, id cfs.SessionID, now time.Duration) {
 	}
 }
 
+// SyncClosed is like Sync, but the session commits only its closed data and its queued changes,
+// because dir is about to be renamed.
+func (t *Table) SyncClosed(w *Wait, id cfs.SessionID, dir cfs.Ino, now time.Duration) {
+	if s := t.sessions[id]; s != nil {
+		t.recall(s, Key{Kind: Sync, Flush: true, Ino: dir}, w, now)
+	}
+}
+
 // SyncReads is like Sync, but the session commits only its access times.
 func (t *Table) SyncReads(w *Wait, id cfs.SessionID, now time.Duration) {
 	if s := t.sessions[id]; s != nil {

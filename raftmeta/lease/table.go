@@ -258,6 +258,12 @@ func (t *Table) EndSession(id cfs.SessionID) {
 // Known reports that a session is open.
 func (t *Table) Known(id cfs.SessionID) bool { return t.sessions[id] != nil }
 
+// IsEpoch reports whether a session is open, and has the given epoch now.
+func (t *Table) IsEpoch(id cfs.SessionID, epoch uint64) bool {
+	s := t.sessions[id]
+	return s != nil && s.epoch == epoch
+}
+
 // Grace reports that leases of an earlier leader may still be in use.
 func (t *Table) Grace(now time.Duration) bool { return len(t.unattached) > 0 && now < t.cfg.LeaseTime }
 

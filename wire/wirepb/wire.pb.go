@@ -73,7 +73,7 @@ func (x AccessKeys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessKeys_Action.Descriptor instead.
 func (AccessKeys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81, 0}
 }
 
 type Backup_Action int32
@@ -128,7 +128,7 @@ func (x Backup_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Backup_Action.Descriptor instead.
 func (Backup_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83, 0}
 }
 
 type Keys_Action int32
@@ -180,7 +180,7 @@ func (x Keys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Keys_Action.Descriptor instead.
 func (Keys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85, 0}
 }
 
 // Hello opens every connection, in both directions.
@@ -4578,6 +4578,7 @@ type Watch struct {
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Acks          []*Ack                 `protobuf:"bytes,3,rep,name=acks,proto3" json:"acks,omitempty"`
 	LeasesInUse   *uint32                `protobuf:"varint,4,opt,name=leases_in_use,json=leasesInUse,proto3,oneof" json:"leases_in_use,omitempty"` // the leader may recall the oldest read leases beyond this number
+	Exclusive     *ExclusiveLeases       `protobuf:"bytes,5,opt,name=exclusive,proto3" json:"exclusive,omitempty"`                                 // follows a reply with list_exclusive
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4640,6 +4641,58 @@ func (x *Watch) GetLeasesInUse() uint32 {
 	return 0
 }
 
+func (x *Watch) GetExclusive() *ExclusiveLeases {
+	if x != nil {
+		return x.Exclusive
+	}
+	return nil
+}
+
+// ExclusiveLeases lists the inodes whose exclusive leases the client had after it learned of the epoch.
+type ExclusiveLeases struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inos          []uint64               `protobuf:"varint,1,rep,packed,name=inos,proto3" json:"inos,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExclusiveLeases) Reset() {
+	*x = ExclusiveLeases{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExclusiveLeases) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExclusiveLeases) ProtoMessage() {}
+
+func (x *ExclusiveLeases) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExclusiveLeases.ProtoReflect.Descriptor instead.
+func (*ExclusiveLeases) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *ExclusiveLeases) GetInos() []uint64 {
+	if x != nil {
+		return x.Inos
+	}
+	return nil
+}
+
 type Ack struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // of the recall
@@ -4652,7 +4705,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4664,7 +4717,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4677,7 +4730,7 @@ func (x *Ack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ack.ProtoReflect.Descriptor instead.
 func (*Ack) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{43}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Ack) GetId() uint64 {
@@ -4712,13 +4765,14 @@ type WatchReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"` // of the session's leases now: under another one it has none
 	Recalls       []*Recall              `protobuf:"bytes,2,rep,name=recalls,proto3" json:"recalls,omitempty"`
+	ListExclusive bool                   `protobuf:"varint,3,opt,name=list_exclusive,json=listExclusive,proto3" json:"list_exclusive,omitempty"` // the leader does not know all of the session's exclusive leases
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WatchReply) Reset() {
 	*x = WatchReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4730,7 +4784,7 @@ func (x *WatchReply) String() string {
 func (*WatchReply) ProtoMessage() {}
 
 func (x *WatchReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4743,7 +4797,7 @@ func (x *WatchReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchReply.ProtoReflect.Descriptor instead.
 func (*WatchReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{44}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *WatchReply) GetEpoch() uint64 {
@@ -4758,6 +4812,13 @@ func (x *WatchReply) GetRecalls() []*Recall {
 		return x.Recalls
 	}
 	return nil
+}
+
+func (x *WatchReply) GetListExclusive() bool {
+	if x != nil {
+		return x.ListExclusive
+	}
+	return false
 }
 
 type Recall struct {
@@ -4779,7 +4840,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4791,7 +4852,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4804,7 +4865,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{45}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Recall) GetId() uint64 {
@@ -4890,7 +4951,7 @@ type WaitLock struct {
 
 func (x *WaitLock) Reset() {
 	*x = WaitLock{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4902,7 +4963,7 @@ func (x *WaitLock) String() string {
 func (*WaitLock) ProtoMessage() {}
 
 func (x *WaitLock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4915,7 +4976,7 @@ func (x *WaitLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitLock.ProtoReflect.Descriptor instead.
 func (*WaitLock) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *WaitLock) GetSession() uint64 {
@@ -4950,7 +5011,7 @@ type CA struct {
 
 func (x *CA) Reset() {
 	*x = CA{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4962,7 +5023,7 @@ func (x *CA) String() string {
 func (*CA) ProtoMessage() {}
 
 func (x *CA) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4975,7 +5036,7 @@ func (x *CA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CA.ProtoReflect.Descriptor instead.
 func (*CA) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *CA) GetCert() []byte {
@@ -5015,7 +5076,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5027,7 +5088,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5040,7 +5101,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Token) GetId() []byte {
@@ -5116,7 +5177,7 @@ type Enrolled struct {
 
 func (x *Enrolled) Reset() {
 	*x = Enrolled{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5128,7 +5189,7 @@ func (x *Enrolled) String() string {
 func (*Enrolled) ProtoMessage() {}
 
 func (x *Enrolled) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5141,7 +5202,7 @@ func (x *Enrolled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enrolled.ProtoReflect.Descriptor instead.
 func (*Enrolled) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Enrolled) GetKey() []byte {
@@ -5217,7 +5278,7 @@ type Enrol struct {
 
 func (x *Enrol) Reset() {
 	*x = Enrol{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5229,7 +5290,7 @@ func (x *Enrol) String() string {
 func (*Enrol) ProtoMessage() {}
 
 func (x *Enrol) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5242,7 +5303,7 @@ func (x *Enrol) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enrol.ProtoReflect.Descriptor instead.
 func (*Enrol) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Enrol) GetToken() string {
@@ -5307,7 +5368,7 @@ type EnrolReply struct {
 
 func (x *EnrolReply) Reset() {
 	*x = EnrolReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5319,7 +5380,7 @@ func (x *EnrolReply) String() string {
 func (*EnrolReply) ProtoMessage() {}
 
 func (x *EnrolReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5332,7 +5393,7 @@ func (x *EnrolReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrolReply.ProtoReflect.Descriptor instead.
 func (*EnrolReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *EnrolReply) GetCert() []byte {
@@ -5383,7 +5444,7 @@ type JoinQuery struct {
 
 func (x *JoinQuery) Reset() {
 	*x = JoinQuery{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5395,7 +5456,7 @@ func (x *JoinQuery) String() string {
 func (*JoinQuery) ProtoMessage() {}
 
 func (x *JoinQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5408,7 +5469,7 @@ func (x *JoinQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinQuery.ProtoReflect.Descriptor instead.
 func (*JoinQuery) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *JoinQuery) GetNonce() []byte {
@@ -5453,7 +5514,7 @@ type JoinOffer struct {
 
 func (x *JoinOffer) Reset() {
 	*x = JoinOffer{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5465,7 +5526,7 @@ func (x *JoinOffer) String() string {
 func (*JoinOffer) ProtoMessage() {}
 
 func (x *JoinOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5478,7 +5539,7 @@ func (x *JoinOffer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinOffer.ProtoReflect.Descriptor instead.
 func (*JoinOffer) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *JoinOffer) GetSeeds() []string {
@@ -5533,7 +5594,7 @@ type RateLimit struct {
 
 func (x *RateLimit) Reset() {
 	*x = RateLimit{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5545,7 +5606,7 @@ func (x *RateLimit) String() string {
 func (*RateLimit) ProtoMessage() {}
 
 func (x *RateLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5558,7 +5619,7 @@ func (x *RateLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateLimit.ProtoReflect.Descriptor instead.
 func (*RateLimit) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RateLimit) GetOps() uint64 {
@@ -5587,7 +5648,7 @@ type GrantVolume struct {
 
 func (x *GrantVolume) Reset() {
 	*x = GrantVolume{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5599,7 +5660,7 @@ func (x *GrantVolume) String() string {
 func (*GrantVolume) ProtoMessage() {}
 
 func (x *GrantVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5612,7 +5673,7 @@ func (x *GrantVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantVolume.ProtoReflect.Descriptor instead.
 func (*GrantVolume) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *GrantVolume) GetVolume() uint32 {
@@ -5658,7 +5719,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5670,7 +5731,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5683,7 +5744,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Grant) GetId() uint64 {
@@ -5745,7 +5806,7 @@ type GrantAncestor struct {
 
 func (x *GrantAncestor) Reset() {
 	*x = GrantAncestor{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5757,7 +5818,7 @@ func (x *GrantAncestor) String() string {
 func (*GrantAncestor) ProtoMessage() {}
 
 func (x *GrantAncestor) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5770,7 +5831,7 @@ func (x *GrantAncestor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantAncestor.ProtoReflect.Descriptor instead.
 func (*GrantAncestor) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *GrantAncestor) GetPath() []byte {
@@ -5798,7 +5859,7 @@ type Confinement struct {
 
 func (x *Confinement) Reset() {
 	*x = Confinement{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5810,7 +5871,7 @@ func (x *Confinement) String() string {
 func (*Confinement) ProtoMessage() {}
 
 func (x *Confinement) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5823,7 +5884,7 @@ func (x *Confinement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confinement.ProtoReflect.Descriptor instead.
 func (*Confinement) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Confinement) GetGrant() *Grant {
@@ -5860,7 +5921,7 @@ type AncestorPermissions struct {
 
 func (x *AncestorPermissions) Reset() {
 	*x = AncestorPermissions{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5872,7 +5933,7 @@ func (x *AncestorPermissions) String() string {
 func (*AncestorPermissions) ProtoMessage() {}
 
 func (x *AncestorPermissions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5885,7 +5946,7 @@ func (x *AncestorPermissions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AncestorPermissions.ProtoReflect.Descriptor instead.
 func (*AncestorPermissions) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *AncestorPermissions) GetPath() []byte {
@@ -5936,7 +5997,7 @@ type EndingToken struct {
 
 func (x *EndingToken) Reset() {
 	*x = EndingToken{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5948,7 +6009,7 @@ func (x *EndingToken) String() string {
 func (*EndingToken) ProtoMessage() {}
 
 func (x *EndingToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5961,7 +6022,7 @@ func (x *EndingToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndingToken.ProtoReflect.Descriptor instead.
 func (*EndingToken) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *EndingToken) GetId() []byte {
@@ -6005,7 +6066,7 @@ type GrantFault struct {
 
 func (x *GrantFault) Reset() {
 	*x = GrantFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6017,7 +6078,7 @@ func (x *GrantFault) String() string {
 func (*GrantFault) ProtoMessage() {}
 
 func (x *GrantFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6030,7 +6091,7 @@ func (x *GrantFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantFault.ProtoReflect.Descriptor instead.
 func (*GrantFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *GrantFault) GetKind() uint32 {
@@ -6071,7 +6132,7 @@ type ClientLimit struct {
 
 func (x *ClientLimit) Reset() {
 	*x = ClientLimit{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6083,7 +6144,7 @@ func (x *ClientLimit) String() string {
 func (*ClientLimit) ProtoMessage() {}
 
 func (x *ClientLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6096,7 +6157,7 @@ func (x *ClientLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientLimit.ProtoReflect.Descriptor instead.
 func (*ClientLimit) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ClientLimit) GetKey() []byte {
@@ -6125,7 +6186,7 @@ type AccessRules struct {
 
 func (x *AccessRules) Reset() {
 	*x = AccessRules{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6137,7 +6198,7 @@ func (x *AccessRules) String() string {
 func (*AccessRules) ProtoMessage() {}
 
 func (x *AccessRules) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6150,7 +6211,7 @@ func (x *AccessRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRules.ProtoReflect.Descriptor instead.
 func (*AccessRules) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *AccessRules) GetVersion() uint64 {
@@ -6185,7 +6246,7 @@ type GrantRule struct {
 
 func (x *GrantRule) Reset() {
 	*x = GrantRule{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6197,7 +6258,7 @@ func (x *GrantRule) String() string {
 func (*GrantRule) ProtoMessage() {}
 
 func (x *GrantRule) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6210,7 +6271,7 @@ func (x *GrantRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantRule.ProtoReflect.Descriptor instead.
 func (*GrantRule) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *GrantRule) GetId() uint64 {
@@ -6247,7 +6308,7 @@ type OwnerQuota struct {
 
 func (x *OwnerQuota) Reset() {
 	*x = OwnerQuota{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6259,7 +6320,7 @@ func (x *OwnerQuota) String() string {
 func (*OwnerQuota) ProtoMessage() {}
 
 func (x *OwnerQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6272,7 +6333,7 @@ func (x *OwnerQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerQuota.ProtoReflect.Descriptor instead.
 func (*OwnerQuota) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *OwnerQuota) GetKind() uint32 {
@@ -6325,7 +6386,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6337,7 +6398,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6350,7 +6411,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Node) GetId() uint32 {
@@ -6419,7 +6480,7 @@ type Device struct {
 
 func (x *Device) Reset() {
 	*x = Device{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6431,7 +6492,7 @@ func (x *Device) String() string {
 func (*Device) ProtoMessage() {}
 
 func (x *Device) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6444,7 +6505,7 @@ func (x *Device) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Device.ProtoReflect.Descriptor instead.
 func (*Device) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Device) GetId() uint32 {
@@ -6521,7 +6582,7 @@ type Slot struct {
 
 func (x *Slot) Reset() {
 	*x = Slot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6533,7 +6594,7 @@ func (x *Slot) String() string {
 func (*Slot) ProtoMessage() {}
 
 func (x *Slot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6546,7 +6607,7 @@ func (x *Slot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slot.ProtoReflect.Descriptor instead.
 func (*Slot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Slot) GetDevice() uint32 {
@@ -6586,7 +6647,7 @@ type PG struct {
 
 func (x *PG) Reset() {
 	*x = PG{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6598,7 +6659,7 @@ func (x *PG) String() string {
 func (*PG) ProtoMessage() {}
 
 func (x *PG) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6611,7 +6672,7 @@ func (x *PG) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PG.ProtoReflect.Descriptor instead.
 func (*PG) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *PG) GetId() uint32 {
@@ -6703,7 +6764,7 @@ type Map struct {
 
 func (x *Map) Reset() {
 	*x = Map{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6715,7 +6776,7 @@ func (x *Map) String() string {
 func (*Map) ProtoMessage() {}
 
 func (x *Map) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6728,7 +6789,7 @@ func (x *Map) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Map.ProtoReflect.Descriptor instead.
 func (*Map) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Map) GetClusterId() string {
@@ -6913,7 +6974,7 @@ type SparseMap struct {
 
 func (x *SparseMap) Reset() {
 	*x = SparseMap{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6925,7 +6986,7 @@ func (x *SparseMap) String() string {
 func (*SparseMap) ProtoMessage() {}
 
 func (x *SparseMap) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6938,7 +6999,7 @@ func (x *SparseMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SparseMap.ProtoReflect.Descriptor instead.
 func (*SparseMap) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *SparseMap) GetDroppedNodes() []uint32 {
@@ -6992,7 +7053,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7004,7 +7065,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7017,7 +7078,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Settings) GetRedundancy() uint32 {
@@ -7095,7 +7156,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7107,7 +7168,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7120,7 +7181,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Job) GetDevice() uint32 {
@@ -7238,7 +7299,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7250,7 +7311,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7263,7 +7324,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -7480,7 +7541,7 @@ type MountRecovery struct {
 
 func (x *MountRecovery) Reset() {
 	*x = MountRecovery{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7492,7 +7553,7 @@ func (x *MountRecovery) String() string {
 func (*MountRecovery) ProtoMessage() {}
 
 func (x *MountRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7505,7 +7566,7 @@ func (x *MountRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRecovery.ProtoReflect.Descriptor instead.
 func (*MountRecovery) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *MountRecovery) GetLostInodes() uint32 {
@@ -7537,7 +7598,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7549,7 +7610,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7562,7 +7623,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Gateway) GetSession() uint64 {
@@ -7617,7 +7678,7 @@ type Gateways struct {
 
 func (x *Gateways) Reset() {
 	*x = Gateways{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7629,7 +7690,7 @@ func (x *Gateways) String() string {
 func (*Gateways) ProtoMessage() {}
 
 func (x *Gateways) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7642,7 +7703,7 @@ func (x *Gateways) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateways.ProtoReflect.Descriptor instead.
 func (*Gateways) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Gateways) GetKeyPurpose() string {
@@ -7662,7 +7723,7 @@ type GatewaysReply struct {
 
 func (x *GatewaysReply) Reset() {
 	*x = GatewaysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7674,7 +7735,7 @@ func (x *GatewaysReply) String() string {
 func (*GatewaysReply) ProtoMessage() {}
 
 func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7687,7 +7748,7 @@ func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewaysReply.ProtoReflect.Descriptor instead.
 func (*GatewaysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GatewaysReply) GetGateways() []*Gateway {
@@ -7720,7 +7781,7 @@ type AccessKey struct {
 
 func (x *AccessKey) Reset() {
 	*x = AccessKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7732,7 +7793,7 @@ func (x *AccessKey) String() string {
 func (*AccessKey) ProtoMessage() {}
 
 func (x *AccessKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7745,7 +7806,7 @@ func (x *AccessKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
 func (*AccessKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *AccessKey) GetId() string {
@@ -7808,7 +7869,7 @@ type AccessKeys struct {
 
 func (x *AccessKeys) Reset() {
 	*x = AccessKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7820,7 +7881,7 @@ func (x *AccessKeys) String() string {
 func (*AccessKeys) ProtoMessage() {}
 
 func (x *AccessKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7833,7 +7894,7 @@ func (x *AccessKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeys.ProtoReflect.Descriptor instead.
 func (*AccessKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *AccessKeys) GetAction() AccessKeys_Action {
@@ -7859,7 +7920,7 @@ type AccessKeysReply struct {
 
 func (x *AccessKeysReply) Reset() {
 	*x = AccessKeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7871,7 +7932,7 @@ func (x *AccessKeysReply) String() string {
 func (*AccessKeysReply) ProtoMessage() {}
 
 func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7884,7 +7945,7 @@ func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeysReply.ProtoReflect.Descriptor instead.
 func (*AccessKeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *AccessKeysReply) GetKeys() []*AccessKey {
@@ -7912,7 +7973,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7924,7 +7985,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7937,7 +7998,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Backup) GetAction() Backup_Action {
@@ -8008,7 +8069,7 @@ type BackupReply struct {
 
 func (x *BackupReply) Reset() {
 	*x = BackupReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8020,7 +8081,7 @@ func (x *BackupReply) String() string {
 func (*BackupReply) ProtoMessage() {}
 
 func (x *BackupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8033,7 +8094,7 @@ func (x *BackupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReply.ProtoReflect.Descriptor instead.
 func (*BackupReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *BackupReply) GetData() []byte {
@@ -8069,7 +8130,7 @@ type Keys struct {
 
 func (x *Keys) Reset() {
 	*x = Keys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8081,7 +8142,7 @@ func (x *Keys) String() string {
 func (*Keys) ProtoMessage() {}
 
 func (x *Keys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8094,7 +8155,7 @@ func (x *Keys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Keys.ProtoReflect.Descriptor instead.
 func (*Keys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Keys) GetAction() Keys_Action {
@@ -8132,7 +8193,7 @@ type KeysReply struct {
 
 func (x *KeysReply) Reset() {
 	*x = KeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8144,7 +8205,7 @@ func (x *KeysReply) String() string {
 func (*KeysReply) ProtoMessage() {}
 
 func (x *KeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8157,7 +8218,7 @@ func (x *KeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeysReply.ProtoReflect.Descriptor instead.
 func (*KeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *KeysReply) GetGroups() []*GroupKey {
@@ -8214,7 +8275,7 @@ type GroupKey struct {
 
 func (x *GroupKey) Reset() {
 	*x = GroupKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8226,7 +8287,7 @@ func (x *GroupKey) String() string {
 func (*GroupKey) ProtoMessage() {}
 
 func (x *GroupKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8239,7 +8300,7 @@ func (x *GroupKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupKey.ProtoReflect.Descriptor instead.
 func (*GroupKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *GroupKey) GetGroup() uint32 {
@@ -8281,7 +8342,7 @@ type DataKey struct {
 
 func (x *DataKey) Reset() {
 	*x = DataKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8293,7 +8354,7 @@ func (x *DataKey) String() string {
 func (*DataKey) ProtoMessage() {}
 
 func (x *DataKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8306,7 +8367,7 @@ func (x *DataKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataKey.ProtoReflect.Descriptor instead.
 func (*DataKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *DataKey) GetId() uint32 {
@@ -8382,7 +8443,7 @@ type ServerKeys struct {
 
 func (x *ServerKeys) Reset() {
 	*x = ServerKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8394,7 +8455,7 @@ func (x *ServerKeys) String() string {
 func (*ServerKeys) ProtoMessage() {}
 
 func (x *ServerKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8407,7 +8468,7 @@ func (x *ServerKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerKeys.ProtoReflect.Descriptor instead.
 func (*ServerKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ServerKeys) GetNode() uint32 {
@@ -8436,7 +8497,7 @@ type KeyReport struct {
 
 func (x *KeyReport) Reset() {
 	*x = KeyReport{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8448,7 +8509,7 @@ func (x *KeyReport) String() string {
 func (*KeyReport) ProtoMessage() {}
 
 func (x *KeyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8461,7 +8522,7 @@ func (x *KeyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyReport.ProtoReflect.Descriptor instead.
 func (*KeyReport) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *KeyReport) GetMasterKey() []byte {
@@ -8499,7 +8560,7 @@ type SpaceRequest struct {
 
 func (x *SpaceRequest) Reset() {
 	*x = SpaceRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8511,7 +8572,7 @@ func (x *SpaceRequest) String() string {
 func (*SpaceRequest) ProtoMessage() {}
 
 func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8524,7 +8585,7 @@ func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRequest.ProtoReflect.Descriptor instead.
 func (*SpaceRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SpaceRequest) GetSpent() uint64 {
@@ -8567,7 +8628,7 @@ type SpaceGrant struct {
 
 func (x *SpaceGrant) Reset() {
 	*x = SpaceGrant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8579,7 +8640,7 @@ func (x *SpaceGrant) String() string {
 func (*SpaceGrant) ProtoMessage() {}
 
 func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8592,7 +8653,7 @@ func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceGrant.ProtoReflect.Descriptor instead.
 func (*SpaceGrant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *SpaceGrant) GetLimit() uint64 {
@@ -8636,7 +8697,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8648,7 +8709,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8661,7 +8722,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Replica) GetNext() []byte {
@@ -8704,7 +8765,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8716,7 +8777,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8729,7 +8790,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Fill) GetPg() uint32 {
@@ -8774,7 +8835,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8786,7 +8847,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8799,7 +8860,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *HeartbeatReply) GetMapVersion() uint64 {
@@ -8910,7 +8971,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8922,7 +8983,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8935,7 +8996,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Loss) GetNumber() uint64 {
@@ -9010,7 +9071,7 @@ type Replay struct {
 
 func (x *Replay) Reset() {
 	*x = Replay{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9022,7 +9083,7 @@ func (x *Replay) String() string {
 func (*Replay) ProtoMessage() {}
 
 func (x *Replay) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9035,7 +9096,7 @@ func (x *Replay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replay.ProtoReflect.Descriptor instead.
 func (*Replay) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Replay) GetAbsence() uint64 {
@@ -9092,7 +9153,7 @@ type MappedFile struct {
 
 func (x *MappedFile) Reset() {
 	*x = MappedFile{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9104,7 +9165,7 @@ func (x *MappedFile) String() string {
 func (*MappedFile) ProtoMessage() {}
 
 func (x *MappedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9117,7 +9178,7 @@ func (x *MappedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MappedFile.ProtoReflect.Descriptor instead.
 func (*MappedFile) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *MappedFile) GetIno() uint64 {
@@ -9153,7 +9214,7 @@ type Breaks struct {
 
 func (x *Breaks) Reset() {
 	*x = Breaks{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9165,7 +9226,7 @@ func (x *Breaks) String() string {
 func (*Breaks) ProtoMessage() {}
 
 func (x *Breaks) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9178,7 +9239,7 @@ func (x *Breaks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Breaks.ProtoReflect.Descriptor instead.
 func (*Breaks) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Breaks) GetIndex() uint64 {
@@ -9213,7 +9274,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9225,7 +9286,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9238,7 +9299,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *StatusRequest) GetBrief() bool {
@@ -9297,7 +9358,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9309,7 +9370,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9322,7 +9383,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -9617,7 +9678,7 @@ type ClusterTime struct {
 
 func (x *ClusterTime) Reset() {
 	*x = ClusterTime{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9629,7 +9690,7 @@ func (x *ClusterTime) String() string {
 func (*ClusterTime) ProtoMessage() {}
 
 func (x *ClusterTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9642,7 +9703,7 @@ func (x *ClusterTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterTime.ProtoReflect.Descriptor instead.
 func (*ClusterTime) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ClusterTime) GetNowNs() int64 {
@@ -9680,7 +9741,7 @@ type OverdueSnapshot struct {
 
 func (x *OverdueSnapshot) Reset() {
 	*x = OverdueSnapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9692,7 +9753,7 @@ func (x *OverdueSnapshot) String() string {
 func (*OverdueSnapshot) ProtoMessage() {}
 
 func (x *OverdueSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9705,7 +9766,7 @@ func (x *OverdueSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverdueSnapshot.ProtoReflect.Descriptor instead.
 func (*OverdueSnapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *OverdueSnapshot) GetPath() []byte {
@@ -9755,7 +9816,7 @@ type WriteSpace struct {
 
 func (x *WriteSpace) Reset() {
 	*x = WriteSpace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9767,7 +9828,7 @@ func (x *WriteSpace) String() string {
 func (*WriteSpace) ProtoMessage() {}
 
 func (x *WriteSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9780,7 +9841,7 @@ func (x *WriteSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteSpace.ProtoReflect.Descriptor instead.
 func (*WriteSpace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *WriteSpace) GetFull() bool {
@@ -9815,7 +9876,7 @@ type SpaceRefusal struct {
 
 func (x *SpaceRefusal) Reset() {
 	*x = SpaceRefusal{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9827,7 +9888,7 @@ func (x *SpaceRefusal) String() string {
 func (*SpaceRefusal) ProtoMessage() {}
 
 func (x *SpaceRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9840,7 +9901,7 @@ func (x *SpaceRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRefusal.ProtoReflect.Descriptor instead.
 func (*SpaceRefusal) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *SpaceRefusal) GetAgeMs() uint64 {
@@ -9868,7 +9929,7 @@ type FileBackup struct {
 
 func (x *FileBackup) Reset() {
 	*x = FileBackup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9880,7 +9941,7 @@ func (x *FileBackup) String() string {
 func (*FileBackup) ProtoMessage() {}
 
 func (x *FileBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9893,7 +9954,7 @@ func (x *FileBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileBackup.ProtoReflect.Descriptor instead.
 func (*FileBackup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *FileBackup) GetCreatedNs() int64 {
@@ -9939,7 +10000,7 @@ type Admin struct {
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9951,7 +10012,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9964,7 +10025,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -10112,7 +10173,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10124,7 +10185,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10137,7 +10198,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -10183,7 +10244,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10195,7 +10256,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10208,7 +10269,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -10268,7 +10329,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10280,7 +10341,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10293,7 +10354,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *OpStats) GetName() string {
@@ -10348,7 +10409,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10360,7 +10421,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10373,7 +10434,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -10403,7 +10464,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10415,7 +10476,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10428,7 +10489,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -10469,7 +10530,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10481,7 +10542,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10494,7 +10555,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -10514,7 +10575,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10526,7 +10587,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10539,7 +10600,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -10573,7 +10634,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10585,7 +10646,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10598,7 +10659,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -10671,7 +10732,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10683,7 +10744,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10696,7 +10757,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *OpStage) GetName() string {
@@ -10762,7 +10823,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10774,7 +10835,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10787,7 +10848,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -10938,7 +10999,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10950,7 +11011,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10963,7 +11024,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *HostReport) GetVolatileStorage() []byte {
@@ -11018,7 +11079,7 @@ type RoundTrip struct {
 
 func (x *RoundTrip) Reset() {
 	*x = RoundTrip{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11030,7 +11091,7 @@ func (x *RoundTrip) String() string {
 func (*RoundTrip) ProtoMessage() {}
 
 func (x *RoundTrip) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11043,7 +11104,7 @@ func (x *RoundTrip) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoundTrip.ProtoReflect.Descriptor instead.
 func (*RoundTrip) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *RoundTrip) GetNode() uint32 {
@@ -11073,7 +11134,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11085,7 +11146,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[119]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11098,7 +11159,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{119}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -11162,7 +11223,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11174,7 +11235,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[120]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11187,7 +11248,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{120}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -11377,7 +11438,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11389,7 +11450,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[121]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11402,7 +11463,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{121}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -11438,7 +11499,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11450,7 +11511,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[122]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11463,7 +11524,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{122}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Check) GetId() uint64 {
@@ -11490,7 +11551,7 @@ type Restripe struct {
 
 func (x *Restripe) Reset() {
 	*x = Restripe{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11502,7 +11563,7 @@ func (x *Restripe) String() string {
 func (*Restripe) ProtoMessage() {}
 
 func (x *Restripe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[123]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11515,7 +11576,7 @@ func (x *Restripe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restripe.ProtoReflect.Descriptor instead.
 func (*Restripe) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{123}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Restripe) GetWindow() *Window {
@@ -11534,7 +11595,7 @@ type RestripeReply struct {
 
 func (x *RestripeReply) Reset() {
 	*x = RestripeReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11546,7 +11607,7 @@ func (x *RestripeReply) String() string {
 func (*RestripeReply) ProtoMessage() {}
 
 func (x *RestripeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[124]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11559,7 +11620,7 @@ func (x *RestripeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestripeReply.ProtoReflect.Descriptor instead.
 func (*RestripeReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{124}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *RestripeReply) GetRewritten() bool {
@@ -11585,7 +11646,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11597,7 +11658,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[125]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11610,7 +11671,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{125}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -11681,7 +11742,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11693,7 +11754,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[126]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11706,7 +11767,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{126}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -11783,7 +11844,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11795,7 +11856,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[127]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11808,7 +11869,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{127}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -11878,7 +11939,7 @@ type SnapshotReply struct {
 
 func (x *SnapshotReply) Reset() {
 	*x = SnapshotReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11890,7 +11951,7 @@ func (x *SnapshotReply) String() string {
 func (*SnapshotReply) ProtoMessage() {}
 
 func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[128]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11903,7 +11964,7 @@ func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReply.ProtoReflect.Descriptor instead.
 func (*SnapshotReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{128}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *SnapshotReply) GetWindow() uint32 {
@@ -11924,7 +11985,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11936,7 +11997,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[129]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11949,7 +12010,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{129}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -11987,7 +12048,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11999,7 +12060,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[130]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12012,7 +12073,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{130}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -12066,7 +12127,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12078,7 +12139,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[131]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12091,7 +12152,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{131}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -12152,7 +12213,7 @@ type ShardRange struct {
 
 func (x *ShardRange) Reset() {
 	*x = ShardRange{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12164,7 +12225,7 @@ func (x *ShardRange) String() string {
 func (*ShardRange) ProtoMessage() {}
 
 func (x *ShardRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[132]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12177,7 +12238,7 @@ func (x *ShardRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRange.ProtoReflect.Descriptor instead.
 func (*ShardRange) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{132}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *ShardRange) GetDevice() uint32 {
@@ -12241,7 +12302,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12253,7 +12314,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[133]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12266,7 +12327,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{133}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -12293,7 +12354,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12305,7 +12366,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[134]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12318,7 +12379,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{134}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -12346,7 +12407,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12358,7 +12419,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[135]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12371,7 +12432,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{135}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -12407,7 +12468,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[136]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12419,7 +12480,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[136]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12432,7 +12493,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{136}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -12473,7 +12534,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[137]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12485,7 +12546,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[137]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12498,7 +12559,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{137}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -12530,7 +12591,7 @@ type SessionFault struct {
 
 func (x *SessionFault) Reset() {
 	*x = SessionFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[138]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12542,7 +12603,7 @@ func (x *SessionFault) String() string {
 func (*SessionFault) ProtoMessage() {}
 
 func (x *SessionFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[138]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12555,7 +12616,7 @@ func (x *SessionFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
 func (*SessionFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{138}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *SessionFault) GetSession() uint64 {
@@ -12611,7 +12672,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[139]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12623,7 +12684,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[139]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12636,7 +12697,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{139}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *FetchState) GetPiece() uint64 {
@@ -12665,7 +12726,7 @@ type ScheduleFailure struct {
 
 func (x *ScheduleFailure) Reset() {
 	*x = ScheduleFailure{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[140]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12677,7 +12738,7 @@ func (x *ScheduleFailure) String() string {
 func (*ScheduleFailure) ProtoMessage() {}
 
 func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[140]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12690,7 +12751,7 @@ func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
 func (*ScheduleFailure) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{140}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *ScheduleFailure) GetPath() []byte {
@@ -12726,7 +12787,7 @@ type Mute struct {
 
 func (x *Mute) Reset() {
 	*x = Mute{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[141]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12738,7 +12799,7 @@ func (x *Mute) String() string {
 func (*Mute) ProtoMessage() {}
 
 func (x *Mute) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[141]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12751,7 +12812,7 @@ func (x *Mute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mute.ProtoReflect.Descriptor instead.
 func (*Mute) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{141}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *Mute) GetCode() string {
@@ -13224,22 +13285,26 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06leases\x18\n" +
 	" \x01(\x04R\x06leases\x12\x14\n" +
 	"\x05opens\x18\v \x01(\x04R\x05opens\x12\x10\n" +
-	"\x03key\x18\f \x01(\fR\x03key\"\x9a\x01\n" +
+	"\x03key\x18\f \x01(\fR\x03key\"\xd8\x01\n" +
 	"\x05Watch\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12&\n" +
 	"\x04acks\x18\x03 \x03(\v2\x12.claudefs.wire.AckR\x04acks\x12'\n" +
-	"\rleases_in_use\x18\x04 \x01(\rH\x00R\vleasesInUse\x88\x01\x01B\x10\n" +
-	"\x0e_leases_in_use\"l\n" +
+	"\rleases_in_use\x18\x04 \x01(\rH\x00R\vleasesInUse\x88\x01\x01\x12<\n" +
+	"\texclusive\x18\x05 \x01(\v2\x1e.claudefs.wire.ExclusiveLeasesR\texclusiveB\x10\n" +
+	"\x0e_leases_in_use\"%\n" +
+	"\x0fExclusiveLeases\x12\x12\n" +
+	"\x04inos\x18\x01 \x03(\x04R\x04inos\"l\n" +
 	"\x03Ack\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12'\n" +
 	"\x04attr\x18\x03 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12\x18\n" +
-	"\apassive\x18\x04 \x01(\bR\apassive\"S\n" +
+	"\apassive\x18\x04 \x01(\bR\apassive\"z\n" +
 	"\n" +
 	"WatchReply\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12/\n" +
-	"\arecalls\x18\x02 \x03(\v2\x15.claudefs.wire.RecallR\arecalls\"\xe2\x01\n" +
+	"\arecalls\x18\x02 \x03(\v2\x15.claudefs.wire.RecallR\arecalls\x12%\n" +
+	"\x0elist_exclusive\x18\x03 \x01(\bR\rlistExclusive\"\xe2\x01\n" +
 	"\x06Recall\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x10\n" +
@@ -14020,7 +14085,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 142)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 143)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),      // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),          // 1: claudefs.wire.Backup.Action
@@ -14068,110 +14133,111 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*Consumer)(nil),            // 43: claudefs.wire.Consumer
 	(*SessionInfo)(nil),         // 44: claudefs.wire.SessionInfo
 	(*Watch)(nil),               // 45: claudefs.wire.Watch
-	(*Ack)(nil),                 // 46: claudefs.wire.Ack
-	(*WatchReply)(nil),          // 47: claudefs.wire.WatchReply
-	(*Recall)(nil),              // 48: claudefs.wire.Recall
-	(*WaitLock)(nil),            // 49: claudefs.wire.WaitLock
-	(*CA)(nil),                  // 50: claudefs.wire.CA
-	(*Token)(nil),               // 51: claudefs.wire.Token
-	(*Enrolled)(nil),            // 52: claudefs.wire.Enrolled
-	(*Enrol)(nil),               // 53: claudefs.wire.Enrol
-	(*EnrolReply)(nil),          // 54: claudefs.wire.EnrolReply
-	(*JoinQuery)(nil),           // 55: claudefs.wire.JoinQuery
-	(*JoinOffer)(nil),           // 56: claudefs.wire.JoinOffer
-	(*RateLimit)(nil),           // 57: claudefs.wire.RateLimit
-	(*GrantVolume)(nil),         // 58: claudefs.wire.GrantVolume
-	(*Grant)(nil),               // 59: claudefs.wire.Grant
-	(*GrantAncestor)(nil),       // 60: claudefs.wire.GrantAncestor
-	(*Confinement)(nil),         // 61: claudefs.wire.Confinement
-	(*AncestorPermissions)(nil), // 62: claudefs.wire.AncestorPermissions
-	(*EndingToken)(nil),         // 63: claudefs.wire.EndingToken
-	(*GrantFault)(nil),          // 64: claudefs.wire.GrantFault
-	(*ClientLimit)(nil),         // 65: claudefs.wire.ClientLimit
-	(*AccessRules)(nil),         // 66: claudefs.wire.AccessRules
-	(*GrantRule)(nil),           // 67: claudefs.wire.GrantRule
-	(*OwnerQuota)(nil),          // 68: claudefs.wire.OwnerQuota
-	(*Node)(nil),                // 69: claudefs.wire.Node
-	(*Device)(nil),              // 70: claudefs.wire.Device
-	(*Slot)(nil),                // 71: claudefs.wire.Slot
-	(*PG)(nil),                  // 72: claudefs.wire.PG
-	(*Map)(nil),                 // 73: claudefs.wire.Map
-	(*SparseMap)(nil),           // 74: claudefs.wire.SparseMap
-	(*Settings)(nil),            // 75: claudefs.wire.Settings
-	(*Job)(nil),                 // 76: claudefs.wire.Job
-	(*Heartbeat)(nil),           // 77: claudefs.wire.Heartbeat
-	(*MountRecovery)(nil),       // 78: claudefs.wire.MountRecovery
-	(*Gateway)(nil),             // 79: claudefs.wire.Gateway
-	(*Gateways)(nil),            // 80: claudefs.wire.Gateways
-	(*GatewaysReply)(nil),       // 81: claudefs.wire.GatewaysReply
-	(*AccessKey)(nil),           // 82: claudefs.wire.AccessKey
-	(*AccessKeys)(nil),          // 83: claudefs.wire.AccessKeys
-	(*AccessKeysReply)(nil),     // 84: claudefs.wire.AccessKeysReply
-	(*Backup)(nil),              // 85: claudefs.wire.Backup
-	(*BackupReply)(nil),         // 86: claudefs.wire.BackupReply
-	(*Keys)(nil),                // 87: claudefs.wire.Keys
-	(*KeysReply)(nil),           // 88: claudefs.wire.KeysReply
-	(*GroupKey)(nil),            // 89: claudefs.wire.GroupKey
-	(*DataKey)(nil),             // 90: claudefs.wire.DataKey
-	(*ServerKeys)(nil),          // 91: claudefs.wire.ServerKeys
-	(*KeyReport)(nil),           // 92: claudefs.wire.KeyReport
-	(*SpaceRequest)(nil),        // 93: claudefs.wire.SpaceRequest
-	(*SpaceGrant)(nil),          // 94: claudefs.wire.SpaceGrant
-	(*Replica)(nil),             // 95: claudefs.wire.Replica
-	(*Fill)(nil),                // 96: claudefs.wire.Fill
-	(*HeartbeatReply)(nil),      // 97: claudefs.wire.HeartbeatReply
-	(*Loss)(nil),                // 98: claudefs.wire.Loss
-	(*Replay)(nil),              // 99: claudefs.wire.Replay
-	(*MappedFile)(nil),          // 100: claudefs.wire.MappedFile
-	(*Breaks)(nil),              // 101: claudefs.wire.Breaks
-	(*StatusRequest)(nil),       // 102: claudefs.wire.StatusRequest
-	(*StatusReply)(nil),         // 103: claudefs.wire.StatusReply
-	(*ClusterTime)(nil),         // 104: claudefs.wire.ClusterTime
-	(*OverdueSnapshot)(nil),     // 105: claudefs.wire.OverdueSnapshot
-	(*WriteSpace)(nil),          // 106: claudefs.wire.WriteSpace
-	(*SpaceRefusal)(nil),        // 107: claudefs.wire.SpaceRefusal
-	(*FileBackup)(nil),          // 108: claudefs.wire.FileBackup
-	(*Admin)(nil),               // 109: claudefs.wire.Admin
-	(*AdminReply)(nil),          // 110: claudefs.wire.AdminReply
-	(*TopReply)(nil),            // 111: claudefs.wire.TopReply
-	(*OpStats)(nil),             // 112: claudefs.wire.OpStats
-	(*HotDir)(nil),              // 113: claudefs.wire.HotDir
-	(*Trace)(nil),               // 114: claudefs.wire.Trace
-	(*Slow)(nil),                // 115: claudefs.wire.Slow
-	(*SlowOp)(nil),              // 116: claudefs.wire.SlowOp
-	(*OpRecord)(nil),            // 117: claudefs.wire.OpRecord
-	(*OpStage)(nil),             // 118: claudefs.wire.OpStage
-	(*InspectReply)(nil),        // 119: claudefs.wire.InspectReply
-	(*HostReport)(nil),          // 120: claudefs.wire.HostReport
-	(*RoundTrip)(nil),           // 121: claudefs.wire.RoundTrip
-	(*FailedDevice)(nil),        // 122: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),          // 123: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),         // 124: claudefs.wire.ReportShard
-	(*Check)(nil),               // 125: claudefs.wire.Check
-	(*Restripe)(nil),            // 126: claudefs.wire.Restripe
-	(*RestripeReply)(nil),       // 127: claudefs.wire.RestripeReply
-	(*CheckReply)(nil),          // 128: claudefs.wire.CheckReply
-	(*Raft)(nil),                // 129: claudefs.wire.Raft
-	(*Snapshot)(nil),            // 130: claudefs.wire.Snapshot
-	(*SnapshotReply)(nil),       // 131: claudefs.wire.SnapshotReply
-	(*ShardKey)(nil),            // 132: claudefs.wire.ShardKey
-	(*PutShard)(nil),            // 133: claudefs.wire.PutShard
-	(*GetShard)(nil),            // 134: claudefs.wire.GetShard
-	(*ShardRange)(nil),          // 135: claudefs.wire.ShardRange
-	(*GetShardReply)(nil),       // 136: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),        // 137: claudefs.wire.DeleteShards
-	(*ListShards)(nil),          // 138: claudefs.wire.ListShards
-	(*ShardInfo)(nil),           // 139: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil),     // 140: claudefs.wire.ListShardsReply
-	(*SessionFault)(nil),        // 141: claudefs.wire.SessionFault
-	(*FetchState)(nil),          // 142: claudefs.wire.FetchState
-	(*ScheduleFailure)(nil),     // 143: claudefs.wire.ScheduleFailure
-	(*Mute)(nil),                // 144: claudefs.wire.Mute
-	(*Activity)(nil),            // 145: claudefs.wire.Activity
-	(*UseReport)(nil),           // 146: claudefs.wire.UseReport
-	(*Outage)(nil),              // 147: claudefs.wire.Outage
-	(*PurgeRefusal)(nil),        // 148: claudefs.wire.PurgeRefusal
-	(*Part)(nil),                // 149: claudefs.wire.Part
+	(*ExclusiveLeases)(nil),     // 46: claudefs.wire.ExclusiveLeases
+	(*Ack)(nil),                 // 47: claudefs.wire.Ack
+	(*WatchReply)(nil),          // 48: claudefs.wire.WatchReply
+	(*Recall)(nil),              // 49: claudefs.wire.Recall
+	(*WaitLock)(nil),            // 50: claudefs.wire.WaitLock
+	(*CA)(nil),                  // 51: claudefs.wire.CA
+	(*Token)(nil),               // 52: claudefs.wire.Token
+	(*Enrolled)(nil),            // 53: claudefs.wire.Enrolled
+	(*Enrol)(nil),               // 54: claudefs.wire.Enrol
+	(*EnrolReply)(nil),          // 55: claudefs.wire.EnrolReply
+	(*JoinQuery)(nil),           // 56: claudefs.wire.JoinQuery
+	(*JoinOffer)(nil),           // 57: claudefs.wire.JoinOffer
+	(*RateLimit)(nil),           // 58: claudefs.wire.RateLimit
+	(*GrantVolume)(nil),         // 59: claudefs.wire.GrantVolume
+	(*Grant)(nil),               // 60: claudefs.wire.Grant
+	(*GrantAncestor)(nil),       // 61: claudefs.wire.GrantAncestor
+	(*Confinement)(nil),         // 62: claudefs.wire.Confinement
+	(*AncestorPermissions)(nil), // 63: claudefs.wire.AncestorPermissions
+	(*EndingToken)(nil),         // 64: claudefs.wire.EndingToken
+	(*GrantFault)(nil),          // 65: claudefs.wire.GrantFault
+	(*ClientLimit)(nil),         // 66: claudefs.wire.ClientLimit
+	(*AccessRules)(nil),         // 67: claudefs.wire.AccessRules
+	(*GrantRule)(nil),           // 68: claudefs.wire.GrantRule
+	(*OwnerQuota)(nil),          // 69: claudefs.wire.OwnerQuota
+	(*Node)(nil),                // 70: claudefs.wire.Node
+	(*Device)(nil),              // 71: claudefs.wire.Device
+	(*Slot)(nil),                // 72: claudefs.wire.Slot
+	(*PG)(nil),                  // 73: claudefs.wire.PG
+	(*Map)(nil),                 // 74: claudefs.wire.Map
+	(*SparseMap)(nil),           // 75: claudefs.wire.SparseMap
+	(*Settings)(nil),            // 76: claudefs.wire.Settings
+	(*Job)(nil),                 // 77: claudefs.wire.Job
+	(*Heartbeat)(nil),           // 78: claudefs.wire.Heartbeat
+	(*MountRecovery)(nil),       // 79: claudefs.wire.MountRecovery
+	(*Gateway)(nil),             // 80: claudefs.wire.Gateway
+	(*Gateways)(nil),            // 81: claudefs.wire.Gateways
+	(*GatewaysReply)(nil),       // 82: claudefs.wire.GatewaysReply
+	(*AccessKey)(nil),           // 83: claudefs.wire.AccessKey
+	(*AccessKeys)(nil),          // 84: claudefs.wire.AccessKeys
+	(*AccessKeysReply)(nil),     // 85: claudefs.wire.AccessKeysReply
+	(*Backup)(nil),              // 86: claudefs.wire.Backup
+	(*BackupReply)(nil),         // 87: claudefs.wire.BackupReply
+	(*Keys)(nil),                // 88: claudefs.wire.Keys
+	(*KeysReply)(nil),           // 89: claudefs.wire.KeysReply
+	(*GroupKey)(nil),            // 90: claudefs.wire.GroupKey
+	(*DataKey)(nil),             // 91: claudefs.wire.DataKey
+	(*ServerKeys)(nil),          // 92: claudefs.wire.ServerKeys
+	(*KeyReport)(nil),           // 93: claudefs.wire.KeyReport
+	(*SpaceRequest)(nil),        // 94: claudefs.wire.SpaceRequest
+	(*SpaceGrant)(nil),          // 95: claudefs.wire.SpaceGrant
+	(*Replica)(nil),             // 96: claudefs.wire.Replica
+	(*Fill)(nil),                // 97: claudefs.wire.Fill
+	(*HeartbeatReply)(nil),      // 98: claudefs.wire.HeartbeatReply
+	(*Loss)(nil),                // 99: claudefs.wire.Loss
+	(*Replay)(nil),              // 100: claudefs.wire.Replay
+	(*MappedFile)(nil),          // 101: claudefs.wire.MappedFile
+	(*Breaks)(nil),              // 102: claudefs.wire.Breaks
+	(*StatusRequest)(nil),       // 103: claudefs.wire.StatusRequest
+	(*StatusReply)(nil),         // 104: claudefs.wire.StatusReply
+	(*ClusterTime)(nil),         // 105: claudefs.wire.ClusterTime
+	(*OverdueSnapshot)(nil),     // 106: claudefs.wire.OverdueSnapshot
+	(*WriteSpace)(nil),          // 107: claudefs.wire.WriteSpace
+	(*SpaceRefusal)(nil),        // 108: claudefs.wire.SpaceRefusal
+	(*FileBackup)(nil),          // 109: claudefs.wire.FileBackup
+	(*Admin)(nil),               // 110: claudefs.wire.Admin
+	(*AdminReply)(nil),          // 111: claudefs.wire.AdminReply
+	(*TopReply)(nil),            // 112: claudefs.wire.TopReply
+	(*OpStats)(nil),             // 113: claudefs.wire.OpStats
+	(*HotDir)(nil),              // 114: claudefs.wire.HotDir
+	(*Trace)(nil),               // 115: claudefs.wire.Trace
+	(*Slow)(nil),                // 116: claudefs.wire.Slow
+	(*SlowOp)(nil),              // 117: claudefs.wire.SlowOp
+	(*OpRecord)(nil),            // 118: claudefs.wire.OpRecord
+	(*OpStage)(nil),             // 119: claudefs.wire.OpStage
+	(*InspectReply)(nil),        // 120: claudefs.wire.InspectReply
+	(*HostReport)(nil),          // 121: claudefs.wire.HostReport
+	(*RoundTrip)(nil),           // 122: claudefs.wire.RoundTrip
+	(*FailedDevice)(nil),        // 123: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),          // 124: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),         // 125: claudefs.wire.ReportShard
+	(*Check)(nil),               // 126: claudefs.wire.Check
+	(*Restripe)(nil),            // 127: claudefs.wire.Restripe
+	(*RestripeReply)(nil),       // 128: claudefs.wire.RestripeReply
+	(*CheckReply)(nil),          // 129: claudefs.wire.CheckReply
+	(*Raft)(nil),                // 130: claudefs.wire.Raft
+	(*Snapshot)(nil),            // 131: claudefs.wire.Snapshot
+	(*SnapshotReply)(nil),       // 132: claudefs.wire.SnapshotReply
+	(*ShardKey)(nil),            // 133: claudefs.wire.ShardKey
+	(*PutShard)(nil),            // 134: claudefs.wire.PutShard
+	(*GetShard)(nil),            // 135: claudefs.wire.GetShard
+	(*ShardRange)(nil),          // 136: claudefs.wire.ShardRange
+	(*GetShardReply)(nil),       // 137: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),        // 138: claudefs.wire.DeleteShards
+	(*ListShards)(nil),          // 139: claudefs.wire.ListShards
+	(*ShardInfo)(nil),           // 140: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil),     // 141: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),        // 142: claudefs.wire.SessionFault
+	(*FetchState)(nil),          // 143: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil),     // 144: claudefs.wire.ScheduleFailure
+	(*Mute)(nil),                // 145: claudefs.wire.Mute
+	(*Activity)(nil),            // 146: claudefs.wire.Activity
+	(*UseReport)(nil),           // 147: claudefs.wire.UseReport
+	(*Outage)(nil),              // 148: claudefs.wire.Outage
+	(*PurgeRefusal)(nil),        // 149: claudefs.wire.PurgeRefusal
+	(*Part)(nil),                // 150: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	4,   // 0: claudefs.wire.Hello.route:type_name -> claudefs.wire.Route
@@ -14181,15 +14247,15 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	10,  // 4: claudefs.wire.Op.extents:type_name -> claudefs.wire.Extent
 	10,  // 5: claudefs.wire.Op.expect:type_name -> claudefs.wire.Extent
 	11,  // 6: claudefs.wire.Op.epochs:type_name -> claudefs.wire.PGEpoch
-	69,  // 7: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
-	70,  // 8: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
-	72,  // 9: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
-	76,  // 10: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
+	70,  // 7: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
+	71,  // 8: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
+	73,  // 9: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
+	77,  // 10: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
 	41,  // 11: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
-	50,  // 12: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
-	51,  // 13: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
-	52,  // 14: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
-	75,  // 15: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
+	51,  // 12: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
+	52,  // 13: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
+	53,  // 14: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
+	76,  // 15: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
 	29,  // 16: claudefs.wire.Op.quota:type_name -> claudefs.wire.Quota
 	12,  // 17: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
 	14,  // 18: claudefs.wire.Command.deadline:type_name -> claudefs.wire.LeaderTime
@@ -14209,7 +14275,7 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	24,  // 32: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
 	10,  // 33: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
 	26,  // 34: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
-	73,  // 35: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
+	74,  // 35: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
 	27,  // 36: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
 	21,  // 37: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
 	22,  // 38: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
@@ -14219,8 +14285,8 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	42,  // 42: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
 	43,  // 43: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
 	44,  // 44: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
-	51,  // 45: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
-	52,  // 46: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
+	52,  // 45: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
+	53,  // 46: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
 	40,  // 47: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
 	29,  // 48: claudefs.wire.Answer.room:type_name -> claudefs.wire.Quota
 	30,  // 49: claudefs.wire.Answer.volumes:type_name -> claudefs.wire.Volume
@@ -14229,9 +14295,9 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	33,  // 52: claudefs.wire.Answer.backups:type_name -> claudefs.wire.BackupRecord
 	37,  // 53: claudefs.wire.Answer.inodes:type_name -> claudefs.wire.ScannedInode
 	38,  // 54: claudefs.wire.Answer.rows:type_name -> claudefs.wire.ExtentRow
-	59,  // 55: claudefs.wire.Answer.grants:type_name -> claudefs.wire.Grant
-	65,  // 56: claudefs.wire.Answer.client_limits:type_name -> claudefs.wire.ClientLimit
-	68,  // 57: claudefs.wire.Answer.owner_quotas:type_name -> claudefs.wire.OwnerQuota
+	60,  // 55: claudefs.wire.Answer.grants:type_name -> claudefs.wire.Grant
+	66,  // 56: claudefs.wire.Answer.client_limits:type_name -> claudefs.wire.ClientLimit
+	69,  // 57: claudefs.wire.Answer.owner_quotas:type_name -> claudefs.wire.OwnerQuota
 	39,  // 58: claudefs.wire.Answer.sparse_rows:type_name -> claudefs.wire.MixedRow
 	25,  // 59: claudefs.wire.Answer.acls:type_name -> claudefs.wire.ACLs
 	29,  // 60: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
@@ -14248,112 +14314,113 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	10,  // 71: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
 	9,   // 72: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
 	10,  // 73: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
-	46,  // 74: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
-	9,   // 75: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
-	48,  // 76: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
-	41,  // 77: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
-	55,  // 78: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
-	56,  // 79: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
-	58,  // 80: claudefs.wire.Grant.volumes:type_name -> claudefs.wire.GrantVolume
-	57,  // 81: claudefs.wire.Grant.limit:type_name -> claudefs.wire.RateLimit
-	60,  // 82: claudefs.wire.Grant.ancestors:type_name -> claudefs.wire.GrantAncestor
-	59,  // 83: claudefs.wire.Confinement.grant:type_name -> claudefs.wire.Grant
-	62,  // 84: claudefs.wire.Confinement.ancestors:type_name -> claudefs.wire.AncestorPermissions
-	57,  // 85: claudefs.wire.ClientLimit.limit:type_name -> claudefs.wire.RateLimit
-	67,  // 86: claudefs.wire.AccessRules.grants:type_name -> claudefs.wire.GrantRule
-	65,  // 87: claudefs.wire.AccessRules.clients:type_name -> claudefs.wire.ClientLimit
-	57,  // 88: claudefs.wire.GrantRule.limit:type_name -> claudefs.wire.RateLimit
-	29,  // 89: claudefs.wire.OwnerQuota.quota:type_name -> claudefs.wire.Quota
-	71,  // 90: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
-	69,  // 91: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
-	70,  // 92: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
-	72,  // 93: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
-	76,  // 94: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
-	75,  // 95: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
-	61,  // 96: claudefs.wire.Map.confinement:type_name -> claudefs.wire.Confinement
-	74,  // 97: claudefs.wire.Map.sparse:type_name -> claudefs.wire.SparseMap
-	69,  // 98: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
-	70,  // 99: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
-	96,  // 100: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
-	95,  // 101: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
-	93,  // 102: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
-	79,  // 103: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
-	92,  // 104: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
-	57,  // 105: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	145, // 106: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
-	99,  // 107: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
-	98,  // 108: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
-	100, // 109: claudefs.wire.Heartbeat.mapped_files:type_name -> claudefs.wire.MappedFile
-	78,  // 110: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
-	146, // 111: claudefs.wire.Heartbeat.use:type_name -> claudefs.wire.UseReport
-	6,   // 112: claudefs.wire.Heartbeat.failed_paths:type_name -> claudefs.wire.FailedPath
-	79,  // 113: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
-	0,   // 114: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
-	82,  // 115: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
-	82,  // 116: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
-	1,   // 117: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
-	2,   // 118: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
-	89,  // 119: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
-	90,  // 120: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
-	91,  // 121: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
-	66,  // 122: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
-	92,  // 123: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
-	94,  // 124: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
-	57,  // 125: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
-	101, // 126: claudefs.wire.HeartbeatReply.breaks:type_name -> claudefs.wire.Breaks
-	14,  // 127: claudefs.wire.HeartbeatReply.now:type_name -> claudefs.wire.LeaderTime
-	73,  // 128: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	26,  // 129: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	23,  // 130: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	79,  // 131: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	108, // 132: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	144, // 133: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
-	69,  // 134: claudefs.wire.StatusReply.awaited_seeds:type_name -> claudefs.wire.Node
-	141, // 135: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
-	98,  // 136: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
-	100, // 137: claudefs.wire.StatusReply.mapped_files:type_name -> claudefs.wire.MappedFile
-	147, // 138: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
-	18,  // 139: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
-	143, // 140: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
-	64,  // 141: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
-	63,  // 142: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
-	106, // 143: claudefs.wire.StatusReply.write_space:type_name -> claudefs.wire.WriteSpace
-	105, // 144: claudefs.wire.StatusReply.overdue_snapshots:type_name -> claudefs.wire.OverdueSnapshot
-	148, // 145: claudefs.wire.StatusReply.refused_purges:type_name -> claudefs.wire.PurgeRefusal
-	104, // 146: claudefs.wire.StatusReply.time:type_name -> claudefs.wire.ClusterTime
-	107, // 147: claudefs.wire.WriteSpace.refusal:type_name -> claudefs.wire.SpaceRefusal
-	59,  // 148: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
-	57,  // 149: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
-	112, // 150: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	113, // 151: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	112, // 152: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	116, // 153: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	117, // 154: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	118, // 155: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	123, // 156: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	96,  // 157: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	122, // 158: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	149, // 159: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	120, // 160: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
-	6,   // 161: claudefs.wire.InspectReply.failed_paths:type_name -> claudefs.wire.FailedPath
-	121, // 162: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
-	139, // 163: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
-	132, // 164: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	22,  // 165: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	132, // 166: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	132, // 167: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	135, // 168: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
-	132, // 169: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	132, // 170: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	132, // 171: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	139, // 172: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	6,   // 173: claudefs.wire.SessionFault.failed_paths:type_name -> claudefs.wire.FailedPath
-	95,  // 174: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	175, // [175:175] is the sub-list for method output_type
-	175, // [175:175] is the sub-list for method input_type
-	175, // [175:175] is the sub-list for extension type_name
-	175, // [175:175] is the sub-list for extension extendee
-	0,   // [0:175] is the sub-list for field type_name
+	47,  // 74: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
+	46,  // 75: claudefs.wire.Watch.exclusive:type_name -> claudefs.wire.ExclusiveLeases
+	9,   // 76: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
+	49,  // 77: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
+	41,  // 78: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
+	56,  // 79: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
+	57,  // 80: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
+	59,  // 81: claudefs.wire.Grant.volumes:type_name -> claudefs.wire.GrantVolume
+	58,  // 82: claudefs.wire.Grant.limit:type_name -> claudefs.wire.RateLimit
+	61,  // 83: claudefs.wire.Grant.ancestors:type_name -> claudefs.wire.GrantAncestor
+	60,  // 84: claudefs.wire.Confinement.grant:type_name -> claudefs.wire.Grant
+	63,  // 85: claudefs.wire.Confinement.ancestors:type_name -> claudefs.wire.AncestorPermissions
+	58,  // 86: claudefs.wire.ClientLimit.limit:type_name -> claudefs.wire.RateLimit
+	68,  // 87: claudefs.wire.AccessRules.grants:type_name -> claudefs.wire.GrantRule
+	66,  // 88: claudefs.wire.AccessRules.clients:type_name -> claudefs.wire.ClientLimit
+	58,  // 89: claudefs.wire.GrantRule.limit:type_name -> claudefs.wire.RateLimit
+	29,  // 90: claudefs.wire.OwnerQuota.quota:type_name -> claudefs.wire.Quota
+	72,  // 91: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
+	70,  // 92: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
+	71,  // 93: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
+	73,  // 94: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
+	77,  // 95: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
+	76,  // 96: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
+	62,  // 97: claudefs.wire.Map.confinement:type_name -> claudefs.wire.Confinement
+	75,  // 98: claudefs.wire.Map.sparse:type_name -> claudefs.wire.SparseMap
+	70,  // 99: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
+	71,  // 100: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
+	97,  // 101: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
+	96,  // 102: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
+	94,  // 103: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
+	80,  // 104: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
+	93,  // 105: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
+	58,  // 106: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
+	146, // 107: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	100, // 108: claudefs.wire.Heartbeat.replay:type_name -> claudefs.wire.Replay
+	99,  // 109: claudefs.wire.Heartbeat.loss:type_name -> claudefs.wire.Loss
+	101, // 110: claudefs.wire.Heartbeat.mapped_files:type_name -> claudefs.wire.MappedFile
+	79,  // 111: claudefs.wire.Heartbeat.mount_recovery:type_name -> claudefs.wire.MountRecovery
+	147, // 112: claudefs.wire.Heartbeat.use:type_name -> claudefs.wire.UseReport
+	6,   // 113: claudefs.wire.Heartbeat.failed_paths:type_name -> claudefs.wire.FailedPath
+	80,  // 114: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
+	0,   // 115: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
+	83,  // 116: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
+	83,  // 117: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
+	1,   // 118: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
+	2,   // 119: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
+	90,  // 120: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
+	91,  // 121: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
+	92,  // 122: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
+	67,  // 123: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
+	93,  // 124: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
+	95,  // 125: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	58,  // 126: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
+	102, // 127: claudefs.wire.HeartbeatReply.breaks:type_name -> claudefs.wire.Breaks
+	14,  // 128: claudefs.wire.HeartbeatReply.now:type_name -> claudefs.wire.LeaderTime
+	74,  // 129: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	26,  // 130: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	23,  // 131: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	80,  // 132: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
+	109, // 133: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
+	145, // 134: claudefs.wire.StatusReply.mutes:type_name -> claudefs.wire.Mute
+	70,  // 135: claudefs.wire.StatusReply.awaited_seeds:type_name -> claudefs.wire.Node
+	142, // 136: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	99,  // 137: claudefs.wire.StatusReply.losses:type_name -> claudefs.wire.Loss
+	101, // 138: claudefs.wire.StatusReply.mapped_files:type_name -> claudefs.wire.MappedFile
+	148, // 139: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	18,  // 140: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
+	144, // 141: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	65,  // 142: claudefs.wire.StatusReply.grant_faults:type_name -> claudefs.wire.GrantFault
+	64,  // 143: claudefs.wire.StatusReply.ending_tokens:type_name -> claudefs.wire.EndingToken
+	107, // 144: claudefs.wire.StatusReply.write_space:type_name -> claudefs.wire.WriteSpace
+	106, // 145: claudefs.wire.StatusReply.overdue_snapshots:type_name -> claudefs.wire.OverdueSnapshot
+	149, // 146: claudefs.wire.StatusReply.refused_purges:type_name -> claudefs.wire.PurgeRefusal
+	105, // 147: claudefs.wire.StatusReply.time:type_name -> claudefs.wire.ClusterTime
+	108, // 148: claudefs.wire.WriteSpace.refusal:type_name -> claudefs.wire.SpaceRefusal
+	60,  // 149: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	58,  // 150: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	113, // 151: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	114, // 152: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	113, // 153: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	117, // 154: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	118, // 155: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	119, // 156: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	124, // 157: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	97,  // 158: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	123, // 159: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	150, // 160: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	121, // 161: claudefs.wire.InspectReply.host:type_name -> claudefs.wire.HostReport
+	6,   // 162: claudefs.wire.InspectReply.failed_paths:type_name -> claudefs.wire.FailedPath
+	122, // 163: claudefs.wire.HostReport.round_trips:type_name -> claudefs.wire.RoundTrip
+	140, // 164: claudefs.wire.DeviceInfo.bad_shards:type_name -> claudefs.wire.ShardInfo
+	133, // 165: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	22,  // 166: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	133, // 167: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	133, // 168: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	136, // 169: claudefs.wire.GetShard.more:type_name -> claudefs.wire.ShardRange
+	133, // 170: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	133, // 171: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	133, // 172: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	140, // 173: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	6,   // 174: claudefs.wire.SessionFault.failed_paths:type_name -> claudefs.wire.FailedPath
+	96,  // 175: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	176, // [176:176] is the sub-list for method output_type
+	176, // [176:176] is the sub-list for method input_type
+	176, // [176:176] is the sub-list for extension type_name
+	176, // [176:176] is the sub-list for extension extendee
+	0,   // [0:176] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -14371,7 +14438,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   142,
+			NumMessages:   143,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

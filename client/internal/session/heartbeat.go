@@ -165,6 +165,9 @@ func (m *Manager) RunWatches() {
 // this leader, which repeats unacknowledged recalls.
 func (m *Manager) watchOnce(st *LeaseState, acks []*wirepb.Ack) error {
 	req := &wirepb.Watch{Session: uint64(st.Session), Epoch: st.Epoch, Acks: acks, LeasesInUse: m.Leases.inUse.Swap(nil)}
+	if st.Epoch != 0 && m.listDue.Swap(false) { // If this watch is lost, the leader asks again.
+		req.Exclusive = &wirepb.ExclusiveLeases{Inos: m.hooks.ExclusiveLeases()}
+	}
 	var reply wirepb.WatchReply
 	ctx, cancel := context.WithTimeout(m.ctx, watchTimeout)
 	defer cancel()
@@ -175,6 +178,9 @@ func (m *Manager) watchOnce(st *LeaseState, acks []*wirepb.Ack) error {
 		return err
 	}
 	m.noteEpoch(st.LeaseGen, reply.Epoch)
+	if reply.ListExclusive {
+		m.listDue.Store(true)
+	}
 	claimed := slices.DeleteFunc(reply.Recalls, func(r *wirepb.Recall) bool { return !m.Leases.claim(reply.Epoch, r.Id) })
 	m.Leases.answerTogether(len(claimed))
 	for _, r := range claimed {

@@ -84,6 +84,8 @@ type Hooks struct {
 	Syncing func()
 	// Recall must not block. It ends with Leases.Acknowledge or Leases.Unclaim, possibly later.
 	Recall func(epoch uint64, r *wirepb.Recall)
+	// ExclusiveLeases returns the inodes whose exclusive leases the session has.
+	ExclusiveLeases func() []uint64
 	// EpochEnded drops what was cached under the read leases, before the next epoch is used. left
 	// is how long they would still have lasted.
 	EpochEnded func(next uint64, left time.Duration)
@@ -123,6 +125,7 @@ type Manager struct {
 	ending   chanlock.Mutex  // held while an epoch ends
 	beats    notify.Notifier // after each heartbeat
 	clock    atomic.Pointer[clockReading]
+	listDue  atomic.Bool // the next watch lists the exclusive leases
 
 	// isFinal is set if the current session is never replaced, and finalEnded is closed when that has
 	// ended. opening guards both changes.
