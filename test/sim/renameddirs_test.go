@@ -44,6 +44,13 @@ func (s *site) stage(writer *mount, padding int) *stagedDir {
 	return d
 }
 
+// slowMount returns a mount that takes longer to store a file than a rename takes.
+func (s *site) slowMount() *mount {
+	m := s.newMount()
+	s.world.Net.Narrow(m.machine.IP, 1<<20)
+	return m
+}
+
 // dirOf returns the writer's directory of a path, and the last name.
 func (d *stagedDir) dirOf(path string) (cfs.Ino, string) {
 	names, dir := strings.Split(path, "/"), d.dir
@@ -192,7 +199,7 @@ func TestRenamedDirectoryHasOtherMountsClosedData(t *testing.T) {
 			t.Run(fmt.Sprint(name, "/", padding), func(t *testing.T) {
 				simulate(t, threeServers(), func(r *run) {
 					s := r.sites[0]
-					d := s.stage(s.newMount(), padding)
+					d := s.stage(s.slowMount(), padding)
 					closedDataCases[name](d)
 					d.rename()
 					d.killAndCheck()
@@ -225,7 +232,7 @@ func TestEachKindOfRenameWaitsForClosedData(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, threeServers(), func(r *run) {
 				s := r.sites[0]
-				d := s.stage(s.newMount(), 0)
+				d := s.stage(s.slowMount(), 0)
 				rename(d)
 				d.killAndCheck()
 			})
@@ -294,15 +301,15 @@ func TestNewLeaderLearnsOfLeases(t *testing.T) {
 				s := r.sites[0]
 				var lists, firstEpoch atomic.Uint64
 				d := s.stageThrough(editWatches(func(m *wirepb.Watch) {
-					if m.Exclusive != nil {
-						lists.Add(1)
-					}
-					if name != "list" { // Release 0.6.0 sends none.
-						m.Exclusive = nil
-					}
 					firstEpoch.CompareAndSwap(0, m.Epoch)
-					if name == "list for the old leader" && m.Epoch == firstEpoch.Load() {
-						m.Exclusive = new(wirepb.ExclusiveLeases)
+					if m.Exclusive == nil {
+						return
+					}
+					isFirst := lists.Add(1) == 1
+					if name == "list for the old leader" && isFirst {
+						m.Epoch, m.Exclusive.Inos = firstEpoch.Load(), nil
+					} else if name != "list" { // Release 0.6.0 sends none.
+						m.Exclusive = nil
 					}
 				}))
 				unused := d.renamer.mkdir(d.parent, "unused")
@@ -432,7 +439,7 @@ func TestRenameWaitsOnlyForClosedDataOnFullDevices(t *testing.T) {
 func TestSecondSiteGetsARenamedDirectoryWithItsData(t *testing.T) {
 	simulate(t, twoSites(), func(r *run) {
 		s := r.sites[0]
-		d := s.stage(s.newMount(), 40)
+		d := s.stage(s.slowMount(), 40)
 		d.write("a/shard")
 		d.rename()
 		d.killAndCheck()
