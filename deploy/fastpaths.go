@@ -37,8 +37,8 @@ func (c *Cluster) plannedPaths() []FastPath {
 	}
 	client := c.op.Topology.First(topology.FUSEClient).Name
 	return []FastPath{
-		{Node: client, Name: "fuse-io-uring", State: kernel, Detail: "needs Linux 6.14; " + source},
-		{Node: client, Name: "passthrough", State: kernel, Detail: "from " + topology.CacheDir + "; needs Linux 6.9"},
+		{Node: client, Name: "fuse-io-uring", State: "off", Detail: "the mount uses /dev/fuse, the default"},
+		{Node: client, Name: "passthrough", State: kernel, Detail: "from " + topology.CacheDir + "; needs Linux 6.9; " + source},
 		{Node: "servers", Name: "device-engine", State: kernel, Detail: "io_uring"},
 		{Node: "servers", Name: "nvme-passthrough", State: raw, Detail: device},
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // TestLargestAppendIsOneRequest mounts as if on machines of several sizes. The kernel accepts no
-// queue for a CPU that it lacks, so the large ones get too little memory for io_uring.
+// queue for a CPU that it lacks, so the large ones always use /dev/fuse.
 func TestLargestAppendIsOneRequest(t *testing.T) {
 	testkit.NeedFUSE(t)
 	actual, err := kernel.PossibleCPUs()
@@ -27,6 +27,9 @@ func TestLargestAppendIsOneRequest(t *testing.T) {
 		t.Run(fmt.Sprintf("%d CPUs, %d MiB", tc.cpus, tc.limitBytes>>20), func(t *testing.T) {
 			m, dir := newMemFS(), t.TempDir()
 			m.cpus = tc.cpus
+			if tc.cpus != actual {
+				t.Setenv(transportEnv, TransportDev)
+			}
 			mountWith(t, m, Config{Mountpoint: dir, Source: "host:9400", Logger: testLogger(t), RequestBytes: tc.limitBytes})
 			var writes atomic.Int32
 			hook := func(_ context.Context, call string, _ cfs.Ino) error {

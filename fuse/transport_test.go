@@ -18,7 +18,7 @@ import (
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
-// needURing skips the test where there is no FUSE over io_uring.
+// needURing makes the test's mounts use FUSE over io_uring, or skips the test.
 func needURing(t testing.TB) {
 	t.Helper()
 	testkit.NeedFUSE(t)
@@ -26,21 +26,17 @@ func needURing(t testing.TB) {
 	if err := kernel.EnableURing(); err != nil {
 		t.Skip(err)
 	}
-	if os.Getenv(transportEnv) == TransportDev {
-		t.Skip("the tests run over /dev/fuse")
-	}
+	t.Setenv(transportEnv, TransportURing)
 }
 
-// The tests of this package run over the transport that a mount takes by itself; where
-// that is io_uring, this runs all of them over /dev/fuse too.
-func TestOverDev(t *testing.T) {
+// TestOverURing runs the tests of this package again, over io_uring instead of the default.
+func TestOverURing(t *testing.T) {
 	testkit.Long(t)
 	needURing(t)
-	cmd := exec.Command(os.Args[0], "-test.timeout="+testkit.TimeLimit(2*time.Minute).String())
-	cmd.Env = append(os.Environ(), transportEnv+"="+TransportDev)
+	cmd := exec.Command(os.Args[0], "-test.skip=^"+t.Name()+"$", "-test.timeout="+testkit.TimeLimit(2*time.Minute).String())
 	out, err := cmd.CombinedOutput()
 	if err != nil {
-		t.Errorf("over /dev/fuse: %v\n%s", err, out)
+		t.Errorf("over io_uring: %v\n%s", err, out)
 	}
 }
 
@@ -49,7 +45,7 @@ func TestTransportIsWhatWasAskedFor(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		uring bool
-	}{{"", true}, {TransportURing, true}, {TransportDev, false}} {
+	}{{"", false}, {TransportURing, true}, {TransportDev, false}} {
 		dir := t.TempDir()
 		s, err := mount(Config{Mountpoint: dir, Source: "host-a:9400", Transport: c.name, Logger: testLogger(t)}, newMemFS().backend())
 		check(t, err)

@@ -20,9 +20,8 @@ import (
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
-func TestRejectedEntriesFallBackToDev(t *testing.T) {
+func TestRejectedEntriesFailTheMount(t *testing.T) {
 	needURing(t)
-	t.Setenv(transportEnv, "")
 	cpus, err := kernel.PossibleCPUs()
 	check(t, err)
 	connections := func() int {
@@ -38,12 +37,10 @@ func TestRejectedEntriesFallBackToDev(t *testing.T) {
 			m, dir, before := newMemFS(), t.TempDir(), connections()
 			misconfigure(m)
 			cfg := Config{Mountpoint: dir, Source: "host:9400", Logger: testLogger(t), RequestBytes: kernel.QueueBytes(cpus + 1)}
-
-			forced := cfg
-			forced.Transport = TransportURing
+			cfg.Transport = TransportURing
 			t.Cleanup(func() { unix.Unmount(dir, unix.MNT_DETACH) })
-			if _, err := mount(forced, m.backend()); !errors.Is(err, kernel.ErrNoURing) || !strings.Contains(err.Error(), "rejected") {
-				t.Fatalf("forced io_uring: got %v, want a rejection", err)
+			if _, err := mount(cfg, m.backend()); !errors.Is(err, kernel.ErrNoURing) || !strings.Contains(err.Error(), "rejected") {
+				t.Fatalf("got %v, want a rejection", err)
 			}
 			if _, found, err := mountinfo.At(dir); found || err != nil {
 				t.Fatalf("after the failure: mounted %v, error %v", found, err)
@@ -51,13 +48,6 @@ func TestRejectedEntriesFallBackToDev(t *testing.T) {
 			if after := connections(); after > before {
 				t.Errorf("the failure leaked %d descriptors", after-before)
 			}
-
-			s := mountWith(t, m, cfg)
-			if _, ok := s.transport.(*kernel.Dev); !ok {
-				t.Fatalf("the transport is %T, want dev", s.transport)
-			}
-			check(t, os.WriteFile(dir+"/large", pattern(1, 2*kernel.MaxWriteBytes), 0o644))
-			unlockWithWaiters(t, m, dir, 70) // more than io_uring serves through /dev/fuse
 		})
 	}
 }

@@ -166,15 +166,13 @@ if [[ $FIGURES == peers ]]; then
   add_claudefs cfs-plain off "ClaudeFS without TLS: the same with \`--tls off\`"
   (umask 077 && od -An -N32 -tx1 /dev/urandom | tr -d ' \n' >"$work/master.key")
   server_flags=(--master-key-file "$work/master.key")
-  add_claudefs cfs-installed on "ClaudeFS as installed: the settings of the install page, which add encryption at rest and \`--transport dev\`" --transport dev
+  add_claudefs cfs-installed on "ClaudeFS as installed: the settings of the install page, which add encryption at rest"
   if installed JuiceFS juicefs redis-server redis-cli; then add_juicefs; fi
   if installed MooseFS mfsmaster mfschunkserver mfsmount mfssetgoal mfssettrashtime; then add_moosefs; fi
   mkdir "$work/local"
   args+=("local=$work/local" --describe "local=local disk")
 else
-  # Without this check, a machine that lacks io_uring would publish three equal columns.
-  [[ $(cat /sys/module/fuse/parameters/enable_uring 2>/dev/null) == Y ]] || fail "this kernel has no FUSE over io_uring"
-  add_claudefs cfs-dev on "/dev/fuse: the same, mounted with \`--transport dev\`" --transport dev
+  add_claudefs cfs-uring on "FUSE over io_uring: the same, mounted with \`--transport uring\`" --transport uring
   wrapper=(bin/restrict -without io_uring)
   add_claudefs cfs-no-uring on "without io_uring: default settings, but a seccomp filter denies io_uring to servers and mounts"
 fi

@@ -7,7 +7,7 @@
 # It passes if each failure is listed in internal/verify/posixcheck/xfstests.md, and at least 80 % pass of the tests that run.
 #
 # A test that takes longer than XFSTESTS_LIMIT seconds is ended, together with the mounts, and it is said where it was.
-# XFSTESTS_OPTIONS are further options of the mounts, as transport=dev.
+# XFSTESTS_OPTIONS are further options of the mounts, such as transport=uring.
 set -euo pipefail
 suite=${1:?usage: hack/xfstests.sh DIRECTORY-OF-XFSTESTS [TEST...]}
 suite=$(cd "$suite" && pwd)

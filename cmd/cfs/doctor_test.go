@@ -40,7 +40,12 @@ func TestDoctorRejectsBadPaths(t *testing.T) {
 func TestDoctorMount(t *testing.T) {
 	testkit.NeedFUSE(t)
 	s := startServer(t, "cfs", "server")
-	for _, flags := range [][]string{nil, {"--transport", "dev"}} {
+	transports := map[string]string{"": `fuse-io-uring +off .*the default`}
+	if testkit.HasFUSEOverURing() {
+		transports["uring"] = `fuse-io-uring +on`
+	}
+	for name, transport := range transports {
+		flags := []string{"--transport", name}
 		point, log := t.TempDir(), filepath.Join(t.TempDir(), "log")
 		mustRun(t, "cfs", append([]string{"mount", point, "--server", s.addr, "--cluster-id", "test", "--log-file", log}, flags...)...)
 		t.Cleanup(func() { _ = syscall.Unmount(point, syscall.MNT_DETACH) })
@@ -50,14 +55,6 @@ func TestDoctorMount(t *testing.T) {
 		}
 		out := mustRun(t, "cfs", "doctor", sub)
 		mustRun(t, "cfs", "umount", point)
-		logged, err := os.ReadFile(log)
-		if err != nil {
-			t.Fatal(err)
-		}
-		transport := `fuse-io-uring +on`
-		if flags != nil || strings.Contains(string(logged), "using the /dev/fuse transport") {
-			transport = `fuse-io-uring +off .*\n +-> `
-		}
 		_, section, _ := strings.Cut(out, "mount: "+point+"\n")
 		if !regexp.MustCompile(transport + `.*\npassthrough +off`).MatchString(section) {
 			t.Errorf("mount with %q: want %q and no passthrough:\n%s", flags, transport, out)

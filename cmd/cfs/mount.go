@@ -74,8 +74,8 @@ Without --server, later mounts use the same servers, and a mount on a server use
 option with underscores, such as cache_dir=/ssd.
 
 "cfs mount --takeover MOUNTPOINT" replaces the daemon of a mount while programs keep their open
-files and locks. The mount must have been made with --transport dev. If the daemon of such a mount
-of root has died, repeating the original command within a minute recovers it in place.`,
+files and locks. If the daemon of root's mount has died, repeating the original command within a
+minute recovers the mount in place. Neither works for a mount with --transport uring.`,
 		Args: cobra.ExactArgs(1),
 	}
 	cli.GroupFlags(cmd, mountFlagGroups)
@@ -123,7 +123,7 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 	fl.BoolVar(&f.Options.CommitOnClose, "commit-on-close", false, "commit a written file's data, attributes and name before close returns, as NFS does")
 	fl.BoolVar(&f.foreground, "foreground", false, "serve the mount from this process instead of a daemon")
 	fl.BoolVar(&f.retry, "bg", false, "if the cluster is unreachable, return and keep trying in the background")
-	fl.BoolVar(&f.Takeover, "takeover", false, "replace the daemon of the mount at MOUNTPOINT and inherit its flags; the mount must use --transport dev")
+	fl.BoolVar(&f.Takeover, "takeover", false, "replace the daemon of the mount at MOUNTPOINT and inherit its flags")
 	fl.BoolVar(&f.KeepMounted, "keep-mounted", false, "at SIGTERM, commit and exit without unmounting, so that the next \"cfs mount\" continues the mount")
 	addTransport(fl, &f.Transport)
 	fl.Uint16Var(&f.MaxBackground, "max-background", 0, "limit of read-ahead and asynchronous direct I/O requests in flight (default: 32 for each CPU if memory allows, at least 64)")
@@ -148,7 +148,7 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 
 // addTransport declares --transport, and checkTransport refuses a value that is none.
 func addTransport(fl *pflag.FlagSet, name *string) {
-	fl.StringVar(name, "transport", "", "FUSE transport: "+fuse.TransportURing+" (FUSE over io_uring) or "+fuse.TransportDev+" (/dev/fuse) (default: the first that is available)")
+	fl.StringVar(name, "transport", "", "FUSE transport: "+fuse.TransportDev+" (/dev/fuse), or "+fuse.TransportURing+" (FUSE over io_uring), which allows no takeover and no recovery from a crash (default: "+fuse.TransportDev+")")
 }
 
 func checkTransport(name string) error {
@@ -204,8 +204,8 @@ func (f *mountFlags) check() error {
 			return cli.Usage("--read-ahead", "%v", err)
 		}
 	}
-	if f.KeepMounted && (f.Transport != fuse.TransportDev || os.Geteuid() != 0) {
-		return cli.Usage("--keep-mounted", "needs --transport dev, and root")
+	if f.KeepMounted && (f.Transport == fuse.TransportURing || os.Geteuid() != 0) {
+		return cli.Usage("--keep-mounted", "needs root, and cannot be combined with --transport "+fuse.TransportURing)
 	}
 	if f.coherence != mountd.Strict && f.coherence != mountd.CloseToOpen {
 		return cli.Usage("--coherence", "want "+mountd.Strict+" or "+mountd.CloseToOpen)

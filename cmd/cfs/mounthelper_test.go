@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
@@ -362,8 +363,8 @@ echo done
 	})
 }
 
-// TestTransportIsChosen: root turns FUSE over io_uring on; where that cannot be done a mount works all the same and says so in
-// one line, unless it was asked for by name.
+// TestTransportIsChosen checks that only --transport uring enables FUSE over io_uring, and that it
+// fails if it cannot.
 func TestTransportIsChosen(t *testing.T) {
 	testkit.NeedIOURing(t)
 	needMount(t)
@@ -376,19 +377,22 @@ func TestTransportIsChosen(t *testing.T) {
 	const script = `bin=$1 addr=$2 point=$3 param=$4; dir=$(dirname $point)
 export XDG_RUNTIME_DIR=$dir
 mounts() { rm -f $dir/log; $bin/cfs mount $point --tls=off --server $addr --log-file $dir/log "$@"; }
-works() { mounts; echo works >$point/f; cat $point/f; $bin/cfs umount $point; grep 'using the /dev/fuse transport' $dir/log || echo silent; }
+works() { mounts "$@"; echo works >$point/f; cat $point/f; $bin/cfs doctor $point | grep -o 'arrive over [^,]*'; $bin/cfs umount $point; }
+works --transport uring
 works
 echo N >$dir/param; mount --bind $dir/param $param
 works
 echo $(cat $param)
+works --transport uring
+echo $(cat $param)
 echo N >$param; mount -o remount,bind,ro $param
-works
 mounts --transport uring 2>&1 || echo "status $?"
 `
 	sameLines(t, inNamespaces(t, script, filepath.Dir(testkit.Install(t, "cfs")), s.addr, mountDir(t), param), []string{
-		"works", "silent",
-		"works", "silent", "Y",
-		"works", "*using the /dev/fuse transport*it is disabled*",
+		"works", "arrive over io_uring",
+		"works", "arrive over /dev/fuse",
+		"works", "arrive over /dev/fuse", "N",
+		"works", "arrive over io_uring", "Y",
 		"*FUSE over io_uring is unavailable*", "status 1",
 	})
 }
@@ -415,8 +419,8 @@ func prepareRoot(t *testing.T, s *server) {
 	}
 }
 
-// A daemon that is killed leaves ENOTCONN, and the next mount takes its place. What a SIGTERM
-// finds is written; a second mount sees it.
+// TestMountDeathAndEnd checks that a new mount sees what a daemon has committed at SIGTERM, and
+// that it replaces a mount that has died with its daemon.
 func TestMountDeathAndEnd(t *testing.T) {
 	needMount(t)
 	s := startServer(t, "cfs", "server")
@@ -426,11 +430,20 @@ func TestMountDeathAndEnd(t *testing.T) {
 	if got, err := os.ReadFile(filepath.Join(point, "open", "kept")); err != nil || string(got) != "content" {
 		t.Errorf("what was there at SIGTERM: %q, %v", got, err)
 	}
+	busy, err := unix.Open(point, unix.O_PATH|unix.O_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Close(busy)
 	if err := cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	ends(t, cmd, log, -1)
-	err := syscall.Statfs(point, new(syscall.Statfs_t))
+	// This ends the wait for a new daemon, as the guard does after a minute.
+	if err := syscall.Unmount(point, syscall.MNT_FORCE); !errors.Is(err, syscall.EBUSY) {
+		t.Fatalf("a forced unmount returned %v, want EBUSY", err)
+	}
+	err = syscall.Statfs(point, new(syscall.Statfs_t))
 	for mountinfo.IsDying(err) {
 		time.Sleep(10 * time.Millisecond)
 		err = syscall.Statfs(point, new(syscall.Statfs_t))

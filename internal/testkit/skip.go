@@ -35,12 +35,27 @@ func NeedFUSE(t testing.TB) {
 // itself. Other tests get their engine from iopath.NewEngine, which falls back.
 func NeedIOURing(t testing.TB) {
 	t.Helper()
-	// The probe avoids package iopath, so that a bug there fails tests instead of skipping them.
+	if err := probeIOURing(); err != nil {
+		missingFeature(t, "io_uring", "needs io_uring: %v", err)
+	}
+}
+
+// probeIOURing avoids package iopath, so that a bug there fails tests instead of skipping them.
+func probeIOURing() error {
 	// A kernel that permits the call gets as far as rejecting its nil parameters.
 	const sysIOURingSetup = 425
 	if _, _, errno := syscall.Syscall(sysIOURingSetup, 0, 0, 0); errno != syscall.EFAULT {
-		missingFeature(t, "io_uring", "needs io_uring: %v", errno)
+		return errno
 	}
+	return nil
+}
+
+// HasFUSEOverURing reports whether this process can mount with the transport uring.
+func HasFUSEOverURing() bool {
+	const setting, writable = "/sys/module/fuse/parameters/enable_uring", 2 // W_OK
+	value, _ := os.ReadFile(setting)                                        // Linux 6.14 added it.
+	canEnable := string(value) == "Y\n" || syscall.Access(setting, writable) == nil
+	return canEnable && probeIOURing() == nil
 }
 
 // NeedPrograms calls Missing unless all the programs are in PATH.

@@ -184,7 +184,7 @@ func TestTwoMountsInOnePlace(t *testing.T) {
 	testkit.Long(t)
 	c := harness.Start(t, nil)
 	var mounts []*cluster.Mount
-	for _, as := range [][]string{{"a"}, {"b", harness.OverDev}} { // whose life the workers bound
+	for _, as := range [][]string{{"a", harness.PreferURing()}, {"b"}} { // whose life the workers bound
 		m, err := c.Mount(t.Context(), as[0], as[1:]...)
 		if err != nil {
 			t.Fatal(err)

@@ -68,7 +68,7 @@ func TestSecondEpochWithoutPassthrough(t *testing.T) {
 	}
 	must(t, other.Unmount(t.Context()))
 
-	for name, args := range map[string][]string{"default": nil, "dev": {harness.OverDev}, "stream": {"-o", "stream"}} {
+	for name, args := range map[string][]string{"default": nil, "uring": {harness.OverURing}, "stream": {"-o", "stream"}} {
 		t.Run(name, func(t *testing.T) {
 			m := harness.Mount(t, c, name, append(args, "--cache-dir", cacheWithoutPassthrough(t))...)
 			epoch := func() {
@@ -106,7 +106,7 @@ func TestSecondEpochWithoutPassthrough(t *testing.T) {
 func TestCacheWithoutPassthroughIsCoherent(t *testing.T) {
 	c := harness.Start(t, nil)
 	dir := cacheWithoutPassthrough(t)
-	other, m := harness.Mount(t, c, "other"), harness.Mount(t, c, "caching", harness.OverDev, "--cache-dir", dir)
+	other, m := harness.Mount(t, c, "other"), harness.Mount(t, c, "caching", "--cache-dir", dir)
 	const size = 1<<20 + 5
 	overwrite := func(path string, want []byte) ([]byte, error) {
 		copy(want[size/2:], "changed")

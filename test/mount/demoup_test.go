@@ -5,9 +5,14 @@ import (
 	"context"
 	"errors"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"syscall"
 	"testing"
+	"time"
 
+	"github.com/claudefs/claudefs/internal/mountinfo"
+	"github.com/claudefs/claudefs/internal/mountkeep"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/sdk"
@@ -39,5 +44,37 @@ func TestDemoUpOnAnyMachine(t *testing.T) {
 	must(t, err)
 	if !bytes.Equal(got, want) {
 		t.Errorf("the %d bytes read differ from the %d written", len(got), len(want))
+	}
+}
+
+// TestCommandsAfterCrashOfDemoMount kills the daemon of a default mount. The guard then makes every
+// call on the mount wait for a minute, so these commands must not make one.
+func TestCommandsAfterCrashOfDemoMount(t *testing.T) {
+	testkit.NeedFUSE(t)
+	cfs, dir := harness.Binary(t), filepath.Join(harness.TempDir(t), "c")
+	harness.Output(t, cfs, "demo", "up", "--dir", dir, "--nodes", "1", "--device-size", "2GiB")
+	t.Cleanup(func() { _ = exec.Command(cfs, "demo", "down", "--dir", dir).Run() }) // after a failure
+	point := filepath.Join(dir, "mnt")
+	if !isRecoverable(t, point) {
+		t.Fatal("the default mount would not survive a crash")
+	}
+	daemon := daemonPID(t, point)
+	must(t, syscall.Kill(daemon, syscall.SIGKILL))
+	m, _, err := mountinfo.At(point)
+	must(t, err)
+	testkit.Eventually(t, "the daemon exits", func() bool { return !mountkeep.Served(m.Dev) })
+
+	ctx, cancel := context.WithTimeout(t.Context(), 45*time.Second)
+	defer cancel()
+	out, _ := exec.CommandContext(ctx, cfs, "doctor", point).CombinedOutput()
+	if want := "the mount's daemon has exited"; !bytes.Contains(out, []byte(want)) {
+		t.Errorf("doctor printed %q, want %q", out, want)
+	}
+	down := exec.CommandContext(ctx, cfs, "demo", "down", "--dir", dir)
+	if out, err := down.CombinedOutput(); err != nil {
+		t.Errorf("demo down: %v\n%s", err, out)
+	}
+	if _, mounted, err := mountinfo.At(point); mounted || err != nil {
+		t.Errorf("after demo down: mounted %v, error %v", mounted, err)
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 func TestTakeoverKeepsPages(t *testing.T) {
 	c := harness.Start(t, nil)
-	a, b := harness.Mount(t, c, "a", harness.OverDev), harness.Mount(t, c, "b")
+	a, b := harness.Mount(t, c, "a"), harness.Mount(t, c, "b", harness.PreferURing())
 	old, changed := bytes.Repeat([]byte("old."), 1<<18), bytes.Repeat([]byte("new."), 1<<18)
 	wantContent := func(name string, want []byte) {
 		t.Helper()

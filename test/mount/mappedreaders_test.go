@@ -87,12 +87,18 @@ func helperOf(t *testing.T, point string) (pid int) {
 
 func TestHelperEndsWithAKilledDaemon(t *testing.T) {
 	testkit.Slow(t) // The other mount waits until the session times out.
+	for name, args := range harness.Transports {
+		t.Run(name, func(t *testing.T) { killDaemonOfHelper(t, append(args, "--coherence=strict")) })
+	}
+}
+
+func killDaemonOfHelper(t *testing.T, args []string) {
 	c := harness.Start(t, func(s *cluster.Spec) { s.Nodes, s.Devices, s.Proxies = 1, 1, true })
 	blockData := harness.RequestBlocker(c, func(r proxy.Request) bool { return r.Bytes >= harness.PageBytes })
 	other := harness.Mount(t, c, "other")
 	must(t, posixcheck.WriteFile(other.Point+"/data", posixcheck.Content(1, 2<<20)))
 	// With strict coherence, a WRITE to another client's file waits for the cluster.
-	point, daemon := harness.MountDaemon(t, c.Addrs(), "--coherence=strict")
+	point, daemon := harness.MountDaemon(t, c.Addrs(), args...)
 	defer unix.Unmount(point, unix.MNT_FORCE) // which ends a hang
 	f := posixcheck.Open(t, point+"/data", os.O_RDWR, 0)
 	page, err := unix.Mmap(int(f.Fd()), 0, harness.PageBytes, unix.PROT_WRITE, unix.MAP_SHARED)
@@ -110,6 +116,9 @@ func TestHelperEndsWithAKilledDaemon(t *testing.T) {
 	awaitKernelStack(t, helper, "fuse_fsync")
 	endBy(t, daemon, unix.SIGKILL)
 	blockData.Store(false)
+	if isRecoverable(t, point) { // The helper's call waits for the next daemon, like any other.
+		mountAgain(t, c, point, args...)
+	}
 	testkit.Eventually(t, "the helper has ended", func() bool {
 		args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", helper))
 		return len(args) == 0

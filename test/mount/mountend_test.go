@@ -161,7 +161,7 @@ func TestTerminatedInUse(t *testing.T) {
 	c := harness.Start(t, nil)
 	other, data := harness.Mount(t, c, "other"), posixcheck.Content(1, 200_000)
 	for name, args := range map[string][]string{
-		"default": nil, "dev": {harness.OverDev}, "passthrough": {"--write-passthrough", "--cache-dir", harness.CacheDir(c, "here")},
+		"default": nil, "uring": {harness.OverURing}, "passthrough": {"--write-passthrough", "--cache-dir", harness.CacheDir(c, "here")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			point, daemon := harness.MountDaemon(t, c.Addrs(), args...)
@@ -192,7 +192,7 @@ func TestTerminatedWhileFilesAreClosed(t *testing.T) {
 	c := harness.Start(t, nil)
 	other, data := harness.Mount(t, c, "other"), posixcheck.Content(1, 30_000)
 	for name, args := range map[string][]string{
-		"default": nil, "dev": {harness.OverDev}, "passthrough": {"--write-passthrough", "--cache-dir", harness.CacheDir(c, "here")},
+		"default": nil, "uring": {harness.OverURing}, "passthrough": {"--write-passthrough", "--cache-dir", harness.CacheDir(c, "here")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			point, daemon := harness.MountDaemon(t, c.Addrs(), args...)

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/mountinfo"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/verify/posixcheck"
@@ -166,18 +167,36 @@ func TestLeaderKilledUnderWrites(t *testing.T) {
 	}
 }
 
-// A mount whose daemon is killed as soon as it is mounted says so to who looks at it, and does not keep him waiting.
+// killAtStart kills a daemon some time after its mount has appeared, and returns the mount point.
+func killAtStart(t *testing.T, c *cluster.Cluster, delay time.Duration, args ...string) string {
+	point, daemon := harness.StartDaemon(t, c.Addrs(), args...)
+	for begun, mounted := time.Now(), false; !mounted && time.Since(begun) < testkit.Timeout; {
+		table, err := os.ReadFile("/proc/self/mounts")
+		must(t, err)
+		mounted = bytes.Contains(table, []byte(" "+point+" "))
+	}
+	time.Sleep(delay)
+	must(t, daemon.Kill())
+	return point
+}
+
+// TestMountKilledAtStart kills daemons before, while and after they make their mount recoverable.
+// The next daemon must recover or replace each mount.
 func TestMountKilledAtStart(t *testing.T) {
 	c := harness.Start(t, nil)
 	for i := range 20 {
-		point, daemon := harness.StartDaemon(t, c.Addrs())
-		for begun, mounted := time.Now(), false; !mounted && time.Since(begun) < testkit.Timeout; {
-			table, err := os.ReadFile("/proc/self/mounts")
-			must(t, err)
-			mounted = bytes.Contains(table, []byte(" "+point+" "))
-		}
-		time.Sleep(time.Duration(i) * 1000 * time.Microsecond)
-		must(t, daemon.Kill())
+		point := killAtStart(t, c, time.Duration(i)*time.Millisecond)
+		next := mountAgain(t, c, point)
+		must(t, os.Mkdir(fmt.Sprint(point, "/", i), 0o755))
+		must(t, next.signal(unix.SIGTERM))
+	}
+}
+
+// TestMountOverURingKilledAtStart checks that such a mount fails calls instead of blocking them.
+func TestMountOverURingKilledAtStart(t *testing.T) {
+	c := harness.Start(t, nil)
+	for i := range 20 {
+		point := killAtStart(t, c, time.Duration(i)*time.Millisecond, harness.OverURing)
 		looked := make(chan error, 1)
 		go func() {
 			var err error
@@ -192,7 +211,7 @@ func TestMountKilledAtStart(t *testing.T) {
 				t.Errorf("the mount of a daemon killed at start: %v", err)
 			}
 		case <-time.After(testkit.Timeout):
-			t.Fatalf("a mount hangs whose daemon was killed when it was %d00 us old", i)
+			t.Fatalf("a mount hangs whose daemon was killed when it was %d ms old", i)
 		}
 	}
 }

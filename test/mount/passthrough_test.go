@@ -96,6 +96,8 @@ func TestWritePassthrough(t *testing.T) {
 	_, err = f.WriteAt([]byte("not synced"), int64(len(data)))
 	must(t, err)
 	must(t, daemon.Kill())
+	// Otherwise the close would wait for a new daemon. The open file keeps the mount in place.
+	posixcheck.WantErrno(t, "a forced unmount", unix.Unmount(point, unix.MNT_FORCE), unix.EBUSY)
 	g := posixcheck.Open(t, other.Point+"/synced", os.O_RDONLY, 0)
 	got, err := io.ReadAll(g)
 	if err != nil || !bytes.Equal(got, data) {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -15,7 +16,6 @@ import (
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/mountctl"
 	"github.com/claudefs/claudefs/internal/testkit"
-	"github.com/claudefs/claudefs/internal/testkit/seccomptest"
 	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
@@ -36,10 +36,22 @@ func newRecoverable(t *testing.T, c *cluster.Cluster, args ...string) *recoverab
 // newRecoverableOf runs the first daemon from the given binary.
 func newRecoverableOf(t *testing.T, c *cluster.Cluster, binary string, args ...string) *recoverable {
 	m := &recoverable{T: t, binary: binary, point: harness.TempDir(t)}
-	m.args = append([]string{"mount", m.point, "--foreground", "--tls=off", "--server", c.Addrs()[0], harness.OverDev}, args...)
+	m.args = append([]string{"mount", m.point, "--foreground", "--tls=off", "--server", c.Addrs()[0]}, args...)
 	t.Cleanup(func() { _ = unix.Unmount(m.point, unix.MNT_FORCE|unix.MNT_DETACH) })
-	m.prepare()()
+	if binary == harness.Binary(t) {
+		m.prepare()()
+	} else {
+		m.prepare(harness.OverDev)()
+	}
 	m.binary = harness.Binary(t)
+	return m
+}
+
+// mountAgain starts a daemon for a mount that harness.StartDaemon has made.
+func mountAgain(t *testing.T, c *cluster.Cluster, point string, args ...string) *recoverable {
+	m := &recoverable{T: t, binary: harness.Binary(t), point: point}
+	m.args = []string{"mount", point, "--foreground", "--tls=off", "--server", strings.Join(c.Addrs(), ",")}
+	m.prepare(args...)()
 	return m
 }
 
@@ -142,19 +154,6 @@ func TestMountOutlivesItsDaemon(t *testing.T) {
 	other, data := writeRecoveryFiles(t, c)
 
 	t.Run("crash", func(t *testing.T) { recoverFromCrashes(t, c, harness.Binary(t), other, data, true) })
-
-	t.Run("/dev/fuse as the fallback", func(t *testing.T) {
-		m := &recoverable{T: t, binary: harness.Binary(t), point: harness.TempDir(t)}
-		m.args = []string{"mount", m.point, "--foreground", "--tls=off", "--server", c.Addrs()[0]}
-		t.Cleanup(func() { _ = unix.Unmount(m.point, unix.MNT_FORCE|unix.MNT_DETACH) })
-		var first func()
-		must(t, seccomptest.WithoutIOURing(unix.EPERM, func() { first = m.prepare() }))
-		first()
-		next, f := m.prepare(), m.open("plain", os.O_RDONLY)
-		_ = m.signal(unix.SIGKILL)
-		next()
-		m.wantRead(f, data)
-	})
 
 	t.Run("requests in progress", func(t *testing.T) {
 		m := newRecoverable(t, c)

@@ -17,11 +17,14 @@ import (
 	"github.com/claudefs/claudefs/test/internal/release"
 )
 
-// startForRelease starts a server of this build, whose mounts run the given binary.
+// startForRelease starts a server of this build, whose mounts run the given binary over /dev/fuse.
 func startForRelease(t *testing.T, binary string) *cluster.Cluster {
 	link := filepath.Join(t.TempDir(), "cfs")
 	must(t, os.Symlink(harness.Binary(t), link))
-	c := harness.Start(t, func(s *cluster.Spec) { s.Binary, s.Nodes = link, 1 })
+	c := harness.Start(t, func(s *cluster.Spec) {
+		s.Binary, s.Nodes = link, 1
+		s.MountArgs = append(s.MountArgs, harness.OverDev)
+	})
 	must(t, errors.Join(os.Remove(link), os.Symlink(binary, link)))
 	return c
 }
@@ -37,10 +40,38 @@ func TestTakeoverOfReleasedDaemon(t *testing.T) {
 		t.Run("passthrough", func(t *testing.T) { takeOverPassthroughFiles(t, startForRelease(t, binary)) })
 		t.Run("load", func(t *testing.T) {
 			c := startForRelease(t, binary)
-			m := harness.Mount(t, c, "a", harness.OverDev)
+			m := harness.Mount(t, c, "a")
 			harness.Output(t, "cmp", fmt.Sprintf("/proc/%d/exe", daemonPID(t, m.Point)), binary)
 			takeOverUnderLoad(t, m, harness.Mount(t, c, "b"), fsx.All)
 		})
+	})
+}
+
+// TestReleaseTakesOverDefaultMount rolls a daemon back and forward. The release must continue over
+// /dev/fuse without a flag that says so, and the mount must still survive a crash.
+func TestReleaseTakesOverDefaultMount(t *testing.T) {
+	testkit.Long(t)
+	if harness.InIdleChild(t) {
+		return
+	}
+	release.Since(t, "0.6.0", func(t *testing.T, r release.Release) {
+		binary := r.Build(t, "cfs")
+		c := harness.Start(t, func(s *cluster.Spec) { s.Nodes = 1 })
+		_, data := writeRecoveryFiles(t, c)
+		m := newRecoverable(t, c)
+		forward, restart := m.prepare("--takeover"), m.prepare()
+		m.binary = binary
+		back, backAgain := m.prepare("--takeover"), m.prepare("--takeover")
+		f := m.open("plain", os.O_RDONLY)
+		for _, takeOver := range []func(){back, forward, backAgain} {
+			old := m.daemon
+			takeOver()
+			must(t, old.Wait())
+			m.wantRead(f, data)
+		}
+		_ = m.signal(unix.SIGKILL)
+		restart()
+		m.wantRead(f, data)
 	})
 }
 
@@ -64,7 +95,7 @@ func recoverWithRelease(t *testing.T, c *cluster.Cluster, binary string, data []
 	m := newRecoverable(t, c)
 	current := m.prepare()
 	m.binary = binary
-	released := m.prepare()
+	released := m.prepare(harness.OverDev)
 	plain, locked, dirty := m.open("plain", os.O_RDONLY), m.open("cached", os.O_RDONLY), m.open("dirty", os.O_WRONLY|os.O_CREATE)
 	must(t, unix.Flock(int(locked.Fd()), unix.LOCK_EX))
 	_, err := dirty.WriteString("lost")

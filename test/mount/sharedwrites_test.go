@@ -13,7 +13,7 @@ func TestSharedWrites(t *testing.T) {
 		return
 	}
 	c := harness.Start(t, func(s *cluster.Spec) { s.Nodes, s.Devices = 1, 1 })
-	a, b := harness.Mount(t, c, "a"), harness.Mount(t, c, "b", harness.OverDev)
+	a, b := harness.TwoMounts(t, c)
 	share := func(t *testing.T, name string, other *cluster.Mount) *harness.SharedFile {
 		return harness.OpenShared(t, name, 17_000, [2]*cluster.Mount{a, other}, [2]int{os.O_RDWR, os.O_RDWR})
 	}

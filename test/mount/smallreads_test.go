@@ -16,7 +16,6 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
@@ -73,15 +72,15 @@ func (r *blockReader) read(thread, blocks int) error {
 }
 
 func TestSmallReadsShareRequests(t *testing.T) {
-	testkit.NeedIOURing(t)
 	if !harness.InIdleChild(t) {
 		testSmallReadsShareRequests(t, "--transport=")
 	}
 }
 
-func TestSmallReadsShareRequestsOverDev(t *testing.T) {
+func TestSmallReadsShareRequestsOverURing(t *testing.T) {
+	harness.NeedTransport(t, []string{harness.OverURing})
 	if !harness.InIdleChild(t) {
-		testSmallReadsShareRequests(t, harness.OverDev)
+		testSmallReadsShareRequests(t, harness.OverURing)
 	}
 }
 
@@ -94,9 +93,6 @@ func testSmallReadsShareRequests(t *testing.T, transport string) {
 	harness.Admin(t, c, "snapshot", "create", "/data", "s")
 	m := harness.Mount(t, c, "live", "--path", "/data", "--read-memory", "0", transport)
 	live := newBlockReader(t, m.Point+"/f", data)
-	if on, _ := os.ReadFile("/sys/module/fuse/parameters/enable_uring"); string(on) != "Y\n" && transport != harness.OverDev {
-		t.Skip("the kernel has no FUSE over io_uring")
-	}
 
 	t.Run("beside other requests", func(t *testing.T) {
 		var reading atomic.Int32

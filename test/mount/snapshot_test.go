@@ -99,7 +99,7 @@ func TestMountOfASnapshot(t *testing.T) {
 	c := harness.Start(t, func(s *cluster.Spec) { s.Nodes, s.Devices = 1, 1 })
 	writeSnapshot(t, c)
 	plain := harness.Mount(t, c, "plain", "--path", snapshotPath)
-	replaced := harness.Mount(t, c, "replaced", "--path", snapshotPath, harness.OverDev)
+	replaced := harness.Mount(t, c, "replaced", "--path", snapshotPath)
 	var files []*os.File
 	for _, m := range []*cluster.Mount{plain, replaced} {
 		readSnapshot(t, m)
@@ -148,7 +148,7 @@ func TestFlockExcludesOnAStreamedSnapshot(t *testing.T) {
 	}
 	c := harness.Start(t, func(s *cluster.Spec) { s.Nodes, s.Devices = 1, 1 })
 	writeSnapshot(t, c)
-	m := harness.Mount(t, c, "stream", "--path", snapshotPath, "-o", "stream", harness.OverDev)
+	m := harness.Mount(t, c, "stream", "--path", snapshotPath, "-o", "stream")
 	checkFlockExcludes(t, m)
 	takeOver(t, m)
 	checkFlockExcludes(t, m)

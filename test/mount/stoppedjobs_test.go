@@ -67,6 +67,7 @@ type jobMachine struct {
 }
 
 func newJobMachine(t *testing.T, c *cluster.Cluster, args ...string) *jobMachine {
+	harness.NeedTransport(t, args)
 	mounts, err := mountinfo.Read()
 	must(t, err)
 	at := slices.IndexFunc(mounts, func(m mountinfo.Mount) bool { return m.Type == "cgroup2" && m.Root == "/" })
@@ -175,11 +176,11 @@ func TestJobStopsAfterALoss(t *testing.T) {
 			scenario(m)
 		})
 	}
-	run("recovered", func(m *jobMachine) { stopLogin(m, "first") }, harness.OverDev)
-	run("mounted again", func(m *jobMachine) { stopLogin(m, "second") })
-	run("batch job", stopBatchJob, harness.OverDev)
-	run("inherited descriptor", stopHeir, harness.OverDev)
-	run("mappable file", stopMapper, harness.OverDev)
+	run("recovered", func(m *jobMachine) { stopLogin(m, "first") })
+	run("mounted again", func(m *jobMachine) { stopLogin(m, "second") }, harness.OverURing)
+	run("batch job", stopBatchJob)
+	run("inherited descriptor", stopHeir)
+	run("mappable file", stopMapper)
 	t.Run("committed without a reply", commitWithoutReply)
 }
 
@@ -204,7 +205,7 @@ func stopLogin(m *jobMachine, name string) {
 	}
 	m.want(listsProcess(job) && !listsProcess(neighbour), "the list has the job's process, and no other user's")
 	m.want(in(job, "grep -q input in && ls >/dev/null && flock in true && sync in"), "the job reads and locks")
-	if slices.Contains(m.args, harness.OverDev) { // A new mount ends all descriptors.
+	if !slices.Contains(m.args, harness.OverURing) { // A new mount ends all descriptors.
 		m.want(job.succeeds("echo failed >&6 && grep -q failed %s/%s/log", m.point, name), "the job logs the error")
 	}
 	m.want(m.isFree(neighbour) && m.isFree(otherLogin) && m.isFree(m.login(1001, "login")), "other users and logins are free")
@@ -280,7 +281,7 @@ func commitWithoutReply(t *testing.T) {
 		}
 		return proxy.Fate{CutReply: cut}
 	})
-	m := newJobMachine(t, c, harness.OverDev)
+	m := newJobMachine(t, c)
 	job, next := m.login(1001, "login"), m.prepare()
 	m.want(job.succeeds("cd %s && mkdir d && touch d/input && sync d d/input", m.point), "the setup")
 	cutting.Store(true)

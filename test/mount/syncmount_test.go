@@ -81,7 +81,7 @@ func TestTakeoverKeepsCommitOnClose(t *testing.T) {
 		return
 	}
 	c := harness.Start(t, func(s *cluster.Spec) { s.Nodes, s.Devices = 1, 1 })
-	m, data := harness.Mount(t, c, "a", harness.OverDev, "-o", "commit_on_close"), posixcheck.Content(1, 70_000)
+	m, data := harness.Mount(t, c, "a", "-o", "commit_on_close"), posixcheck.Content(1, 70_000)
 	takeOver(t, m)
 	daemon := daemonPID(t, m.Point)
 	must(t, os.Mkdir(m.Point+"/d", 0o755))

@@ -156,9 +156,9 @@ func TestTakeoverUnderLoad(t *testing.T) {
 	*harness.ChaosFlag += time.Duration(*takeoverCount) * 3 * time.Second
 	c := harness.Start(t, nil)
 	b := harness.Mount(t, c, "b")
-	t.Run("plain", func(t *testing.T) { takeOverUnderLoad(t, harness.Mount(t, c, "a", harness.OverDev), b, fsx.All) })
+	t.Run("plain", func(t *testing.T) { takeOverUnderLoad(t, harness.Mount(t, c, "a"), b, fsx.All) })
 	t.Run("passthrough", func(t *testing.T) {
-		takeOverUnderLoad(t, harness.PassthroughMount(t, c, "p", harness.OverDev), b, append(fsx.All, fsx.Rewrite))
+		takeOverUnderLoad(t, harness.PassthroughMount(t, c, "p"), b, append(fsx.All, fsx.Rewrite))
 	})
 }
 
@@ -301,7 +301,7 @@ func takeOverOpenFiles(t *testing.T, c *cluster.Cluster) {
 	whole := harness.Mount(t, c, "whole")
 	must(t, os.Mkdir(filepath.Join(whole.Point, "sub"), 0o755))
 	must(t, posixcheck.WriteFile(filepath.Join(whole.Point, "sub", "changed"), []byte("old")))
-	a, b := harness.Mount(t, c, "a", harness.OverDev, "--path=/sub", "-o", "noatime"), harness.Mount(t, c, "b", "--path=/sub")
+	a, b := harness.Mount(t, c, "a", "--path=/sub", "-o", "noatime"), harness.Mount(t, c, "b", "--path=/sub")
 	must(t, os.Rename(filepath.Join(whole.Point, "sub"), filepath.Join(whole.Point, "moved")))
 	s := newOpenState(t, a, b)
 	changed := posixcheck.Open(t, filepath.Join(a.Point, "changed"), os.O_RDONLY, 0)
@@ -357,7 +357,7 @@ func TestTakeoverKeepsPassthroughFiles(t *testing.T) {
 }
 
 func takeOverPassthroughFiles(t *testing.T, c *cluster.Cluster) {
-	a, b := harness.PassthroughMount(t, c, "a", harness.OverDev), harness.Mount(t, c, "b")
+	a, b := harness.PassthroughMount(t, c, "a"), harness.Mount(t, c, "b")
 	in := func(m *cluster.Mount, name string) string { return filepath.Join(m.Point, name) }
 	block := func(c byte) []byte { return bytes.Repeat([]byte{c}, 128<<10) }
 	must(t, posixcheck.WriteFile(in(b, "cached"), block('c')))
@@ -406,7 +406,7 @@ func TestFailedTakeovers(t *testing.T) {
 		return
 	}
 	c := harness.Start(t, nil)
-	a, b := harness.PassthroughMount(t, c, "a", harness.OverDev), harness.Mount(t, c, "b")
+	a, b := harness.PassthroughMount(t, c, "a"), harness.Mount(t, c, "b", harness.PreferURing())
 	s, pid := newOpenState(t, a, b), daemonPID(t, a.Point)
 	wantRefusal := func(cmd *exec.Cmd, text string) {
 		t.Helper()
@@ -424,11 +424,11 @@ func TestFailedTakeovers(t *testing.T) {
 	stranger.ExtraFiles = []*os.File{posixcheck.Open(t, harness.Binary(t), os.O_RDONLY, 0)}
 	stranger.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 	wantRefusal(stranger, "the mount belongs to user 0")
-	if log := cluster.Tail(b.LogPath(), 100); !strings.Contains(log, "using the /dev/fuse transport") {
+	if testkit.HasFUSEOverURing() {
 		if _, err := awaitDaemon(t, b.Point); cfs.KindOf(err) != cfs.Unsupported {
 			t.Errorf("the daemon of a mount over io_uring answers with %v", err)
 		}
-		wantRefusal(takeoverCommand(t, b), "only a mount with --transport dev")
+		wantRefusal(takeoverCommand(t, b), "mount again without --transport uring")
 	}
 
 	// This one fails with the state in its hands, as does each of the following.
@@ -478,7 +478,7 @@ func TestGuardOutlastsFailedTakeover(t *testing.T) {
 		return
 	}
 	c := harness.Start(t, func(s *cluster.Spec) { s.Nodes = 1 })
-	m := harness.Mount(t, c, "a", harness.OverDev)
+	m := harness.Mount(t, c, "a")
 	d := dialDaemon(t, m.Point)
 	if log := cluster.Tail(m.LogPath(), 100); strings.Contains(log, "cannot start the guard") {
 		t.Skip(log)
@@ -508,7 +508,7 @@ func TestSuspendKeepsUnreportedError(t *testing.T) {
 	}
 	c := harness.Start(t, func(s *cluster.Spec) { s.Proxies = true })
 	blockCommands := harness.RequestBlocker(c, func(r proxy.Request) bool { return r.Op == wire.OpCommand })
-	m := harness.Mount(t, c, "a", harness.OverDev)
+	m := harness.Mount(t, c, "a")
 	path := filepath.Join(m.Point, "lost")
 	f := posixcheck.Open(t, path, os.O_RDWR|os.O_CREATE, 0o644)
 	_, err := f.Write([]byte{1})
@@ -550,7 +550,7 @@ func TestTakeoverUnderSystemd(t *testing.T) {
 		return
 	}
 	c := harness.Start(t, nil)
-	m := harness.Mount(t, c, "a", harness.OverDev)
+	m := harness.Mount(t, c, "a")
 	socket := filepath.Join(filepath.Dir(c.Dir()), "notify")
 	manager, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
 	must(t, err)

@@ -143,7 +143,7 @@ func writeTree(t *testing.T, root string, dirs int) (open []*os.File) {
 func TestTarOfFreshTree(t *testing.T) {
 	testkit.Long(t)
 	c := harness.Start(t, nil)
-	b := harness.Mount(t, c, "b", harness.OverDev)
+	b := harness.Mount(t, c, "b", harness.PreferURing())
 	for _, name := range []string{"default", "passthrough"} {
 		t.Run(name, func(t *testing.T) {
 			newMount := harness.Mount

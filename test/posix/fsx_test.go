@@ -31,6 +31,6 @@ func TestFSX(t *testing.T) {
 	}
 	t.Run("passthrough", func(t *testing.T) {
 		c := harness.Start(t, nil)
-		harness.RunFSX(t, append(fsx.All, fsx.Rewrite), harness.PassthroughMount(t, c, "a").Point, harness.PassthroughMount(t, c, "b", harness.OverDev).Point)
+		harness.RunFSX(t, append(fsx.All, fsx.Rewrite), harness.PassthroughMount(t, c, "a", harness.PreferURing()).Point, harness.PassthroughMount(t, c, "b").Point)
 	})
 }

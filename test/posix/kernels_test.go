@@ -24,7 +24,7 @@ import (
 // version. hack/vm-test.sh also runs it under emulation on older kernels, so it must stay short.
 func TestKernelSemantics(t *testing.T) {
 	c := harness.Start(t, func(s *cluster.Spec) { s.Nodes, s.Devices = 1, 1 })
-	a, b := harness.Mount(t, c, "a", "--trace=off"), harness.Mount(t, c, "b", "--trace=off", harness.OverDev)
+	a, b := harness.Mount(t, c, "a", "--trace=off", harness.PreferURing()), harness.Mount(t, c, "b", "--trace=off")
 	for _, tc := range []struct {
 		name string
 		run  func(t *testing.T, a, b string)

@@ -314,6 +314,10 @@ func (s *smbTest) deadMount(t *testing.T) {
 		}
 	}
 	must(t, unix.Kill(s.a.Process.PID, unix.SIGKILL))
+	// This ends the wait for a new daemon. The open file keeps the mount in place.
+	if err := unix.Unmount(s.a.Point, unix.MNT_FORCE); !errors.Is(err, unix.EBUSY) {
+		t.Fatalf("a forced unmount returned %v, want EBUSY", err)
+	}
 	testkit.Eventually(t, "the mount is dead", func() bool { return errors.Is(unix.Statfs(s.a.Point, new(unix.Statfs_t)), unix.ENOTCONN) })
 	wantStatus("write", f.WriteAt(ctx, []byte("lost"), 0))
 	wantStatus("lock", f.Lock(ctx, smb2client.Exclusive, 0, 1))

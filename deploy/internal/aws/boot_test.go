@@ -97,7 +97,7 @@ func TestMotoBoot(t *testing.T) {
 	p, prices := open(t, cfg), pricesFile(t)
 	empty := inventory(t, p)
 	out := command(t, cfg, "up", "--dry-run", "--packages", cfg.Packages, "--ssh-from", "192.0.2.7", "--prices", prices)
-	for _, want := range []string{`\$25.68 a day`, `fuse-io-uring +on`, `nvme-passthrough +on`, `over 1 GB/s +no +at most 0.130`, `USD a day +yes`} {
+	for _, want := range []string{`\$25.68 a day`, `fuse-io-uring +off`, ` passthrough +on`, `nvme-passthrough +on`, `over 1 GB/s +no +at most 0.130`, `USD a day +yes`} {
 		if !regexp.MustCompile(want).MatchString(out) {
 			t.Errorf("the plan lacks %q:\n%s", want, out)
 		}

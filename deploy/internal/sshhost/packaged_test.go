@@ -114,8 +114,6 @@ func TestPackagedMountSurvivesCrash(t *testing.T) {
 	awaitProcess(t, h, topology.ServerService, 0)
 	t.Log(m.Shell(`
 unit=claudefs-mount@mnt-kept
-mkdir -p /etc/claudefs
-echo 'transport = "dev"' >/etc/claudefs/mount.toml
 systemctl start $unit
 cd /mnt/kept
 for signal in KILL ABRT; do

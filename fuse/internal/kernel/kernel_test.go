@@ -105,24 +105,16 @@ func TestDefaultBackground(t *testing.T) {
 
 func TestQueueDepthIgnoresCPUCount(t *testing.T) {
 	for _, cpus := range []int{1, 2, 4, 32, 33, 192, 1024} {
-		if depth, err := queueDepth(cpus, QueueBytes(cpus), false); depth != maxDepth {
+		if depth, err := queueDepth(cpus, QueueBytes(cpus)); depth != maxDepth {
 			t.Errorf("%d CPUs with the default limit: depth %d (%v), want %d", cpus, depth, err, maxDepth)
 		}
 		for limit := 8 << 20; limit <= 1<<30; limit *= 2 {
-			small, err := queueDepth(2, limit, false)
-			check(t, err)
-			for _, required := range []bool{false, true} {
-				depth, err := queueDepth(cpus, limit, required)
-				want := small
-				if required {
-					want = initialThreads
-				}
-				switch fits := cpus*want*entryBytes() <= limit; {
-				case !fits && errors.Is(err, ErrNoURing):
-				case !fits || err != nil || depth < want || cpus*depth*entryBytes() > limit:
-					t.Errorf("%d CPUs in %d bytes, required %v: depth %d (%v), want %d within the limit",
-						cpus, limit, required, depth, err, want)
-				}
+			depth, err := queueDepth(cpus, limit)
+			switch fits := cpus*initialThreads*entryBytes() <= limit; {
+			case !fits && errors.Is(err, ErrNoURing):
+			case !fits || err != nil || depth < initialThreads || cpus*depth*entryBytes() > limit:
+				t.Errorf("%d CPUs in %d bytes: depth %d (%v), want at least %d within the limit",
+					cpus, limit, depth, err, initialThreads)
 			}
 		}
 	}

@@ -26,8 +26,6 @@ const (
 	// maxDepth bounds the requests that one queue serves at a time. Further requests wait in the
 	// kernel.
 	maxDepth = 64
-	// referenceCPUs is the size of the machine whose queue depth every larger machine must match.
-	referenceCPUs = 2
 	// backgroundPerCPU leaves half of each queue to other requests if the load is even.
 	backgroundPerCPU = maxDepth / 2
 	minBackground    = 64
@@ -84,20 +82,15 @@ func raisePageLimit(path string, pageBytes int) error {
 // queueDepth returns the most entries that each of cpus queues may have within limitBytes.
 //
 // The kernel needs a queue for every possible CPU and never gives an entry back, so queues cannot
-// share memory. Entries are never made smaller, because that would split appends. If the queues
-// would be shallower than on a small machine, queueDepth returns ErrNoURing, because /dev/fuse
-// lets any CPU use all of limitBytes. If required is set, it accepts shallow queues.
-func queueDepth(cpus, limitBytes int, required bool) (int, error) {
-	depthFor := func(cpus int) int { return min(maxDepth, limitBytes/(cpus*entryBytes())) }
-	need := initialThreads
-	if !required {
-		need = max(need, depthFor(referenceCPUs))
-	}
-	if depthFor(cpus) < need {
+// share memory. Entries are never made smaller, because that would split appends. It returns
+// ErrNoURing if a queue would not hold the entries of its initial threads.
+func queueDepth(cpus, limitBytes int) (int, error) {
+	depth := min(maxDepth, limitBytes/(cpus*entryBytes()))
+	if depth < initialThreads {
 		return 0, fmt.Errorf("%w: the queues of %d CPUs need %d MiB, and requests are limited to %d MiB",
-			ErrNoURing, cpus, cpus*need*entryBytes()>>20+1, limitBytes>>20)
+			ErrNoURing, cpus, cpus*initialThreads*entryBytes()>>20+1, limitBytes>>20)
 	}
-	return depthFor(cpus), nil
+	return depth, nil
 }
 
 // PossibleCPUs returns the number of CPUs that can ever be online.

@@ -37,8 +37,8 @@ type Config struct {
 	Root cfs.Ino
 	// RequestBytes bounds the memory of in-flight requests.
 	RequestBytes int
-	// ForceDev and ForceURing select a transport. By default Start prefers io_uring.
-	ForceDev, ForceURing bool
+	// URing selects FUSE over io_uring instead of /dev/fuse.
+	URing bool
 	// Mount mounts and returns the descriptor of the connection. Unmount undoes it.
 	Mount   func() (fd int, err error)
 	Unmount func() error
@@ -62,19 +62,15 @@ func Start(cfg Config, fs FileSystem) (Transport, error) {
 	if err := raisePageLimit(pageLimitSysctl, os.Getpagesize()); err != nil {
 		cfg.Logger.Info("the largest appends are atomic only from page-aligned buffers", "why", err)
 	}
-	if !cfg.ForceDev {
-		u := newURing(cfg, fs)
-		err := EnableURing()
-		if err == nil {
-			err = attach(u, cfg)
-		}
-		if err == nil || cfg.ForceURing || !errors.Is(err, ErrNoURing) {
-			return u, err
-		}
-		cfg.Logger.Info("using the /dev/fuse transport", "why", err)
+	if !cfg.URing {
+		d := newDev(cfg, fs)
+		return d, attach(d, cfg)
 	}
-	d := newDev(cfg, fs)
-	return d, attach(d, cfg)
+	if err := EnableURing(); err != nil {
+		return nil, err
+	}
+	u := newURing(cfg, fs)
+	return u, attach(u, cfg)
 }
 
 // EnableURing lets new mounts use io_uring. If the kernel has it disabled, that requires root.

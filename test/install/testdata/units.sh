@@ -23,7 +23,7 @@ printf '%s\n' 'cluster-id = "lab"' 'seed-nodes = ["127.0.0.1"]' 'data-dir = "/va
 systemctl start claudefs-server
 create_token() { cfs admin token create --role client >client-token; }
 await create_token
-printf '%s\n' 'server = ["127.0.0.1"]' 'token = "@/etc/claudefs/client-token"' 'transport = "dev"' >mount.toml
+printf '%s\n' 'server = ["127.0.0.1"]' 'token = "@/etc/claudefs/client-token"' >mount.toml
 cfs admin volume create /team-a
 
 # A file of settings applies under its escaped name, and under that name without backslashes.

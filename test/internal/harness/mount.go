@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -20,15 +21,37 @@ import (
 	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 )
 
-// OverDev makes a mount use /dev/fuse. The default is io_uring, if the kernel supports it.
-const OverDev = "--transport=dev"
+const (
+	// OverDev names the default transport, for releases up to 0.6.0, which prefer io_uring.
+	OverDev = "--transport=dev"
+	// OverURing makes a mount use FUSE over io_uring. If the machine lacks that, the test is skipped.
+	OverURing = "--transport=uring"
+)
 
 // Transports holds the mount arguments for each FUSE transport.
-var Transports = map[string][]string{"default": nil, "dev": {OverDev}}
+var Transports = map[string][]string{"dev": nil, "uring": {OverURing}}
+
+// PreferURing returns OverURing if the machine supports it, and OverDev otherwise. It is for the
+// second mount of a test that must run on every kernel.
+func PreferURing() string {
+	if testkit.HasFUSEOverURing() {
+		return OverURing
+	}
+	return OverDev
+}
+
+// NeedTransport skips the test if the machine lacks the transport that a mount's arguments name.
+func NeedTransport(t *testing.T, args []string) {
+	t.Helper()
+	if slices.Contains(args, OverURing) && !testkit.HasFUSEOverURing() {
+		t.Skip("needs FUSE over io_uring")
+	}
+}
 
 // Mount mounts the cluster. It fails the test and kills the mount after MountTimeout.
 func Mount(t *testing.T, c *cluster.Cluster, name string, args ...string) *cluster.Mount {
 	t.Helper()
+	NeedTransport(t, args)
 	m, err := c.Mount(t.Context(), name, args...)
 	if err != nil {
 		t.Fatal(err)
@@ -47,10 +70,10 @@ func Mount(t *testing.T, c *cluster.Cluster, name string, args ...string) *clust
 	return m
 }
 
-// TwoMounts returns one mount for each transport.
+// TwoMounts returns a mount over io_uring, if the machine supports it, and a default mount.
 func TwoMounts(t *testing.T, c *cluster.Cluster) (a, b *cluster.Mount) {
 	t.Helper()
-	return Mount(t, c, "a"), Mount(t, c, "b", OverDev)
+	return Mount(t, c, "a", PreferURing()), Mount(t, c, "b")
 }
 
 // CacheDir returns a cache directory that is removed after the cluster's mounts have ended.
@@ -127,6 +150,7 @@ func MountDaemon(t *testing.T, servers []string, args ...string) (point string, 
 // StartDaemon is like MountDaemon, but does not wait for the mount.
 func StartDaemon(t *testing.T, servers []string, args ...string) (point string, daemon *os.Process) {
 	t.Helper()
+	NeedTransport(t, args)
 	point = filepath.Join(TempDir(t), "mnt")
 	if err := os.Mkdir(point, 0o755); err != nil {
 		t.Fatal(err)

@@ -78,7 +78,7 @@ type ReplicationStatus struct {
 func (s *TwoSites) MountA() { s.DirA = Mount(s.T, s.A, "mnt").Point }
 
 // MountB mounts site B, with the other transport.
-func (s *TwoSites) MountB() { s.DirB = Mount(s.T, s.B, "mnt", OverDev).Point }
+func (s *TwoSites) MountB() { s.DirB = Mount(s.T, s.B, "mnt", PreferURing()).Point }
 
 // MustDrain waits until each site has the other's changes, including those that mounts still
 // buffer.

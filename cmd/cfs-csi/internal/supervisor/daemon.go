@@ -41,7 +41,7 @@ func (t table) startDaemon(ctx context.Context, program string, number int, s se
 	}
 	defer unlock()
 	point, d := t.Point(number), &daemon{exited: make(chan struct{})}
-	args := []string{"mount", point, "--foreground", "--transport=dev", "--keep-mounted", "--ready-fd=3"}
+	args := []string{"mount", point, "--foreground", "--keep-mounted", "--ready-fd=3"}
 	m, mounted, err := mountinfo.At(point)
 	if err != nil {
 		return nil, err

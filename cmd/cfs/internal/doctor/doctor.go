@@ -20,7 +20,7 @@ type Check struct {
 	Name   string `json:"name"`
 	State  State  `json:"state"`
 	Detail string `json:"detail"`
-	Advice string `json:"advice,omitempty"` // how to turn it on; empty if it is on
+	Advice string `json:"advice,omitempty"` // how to turn it on, if that is advisable
 }
 
 // Report has the checks of the host and, optionally, of one mount.

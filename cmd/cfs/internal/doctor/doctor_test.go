@@ -36,7 +36,8 @@ func requireChecks(t *testing.T, checks []Check, missing, text string) {
 		if c.State != on {
 			got = append(got, c.Name+"="+string(c.State))
 		}
-		if (c.Advice == "") != (c.State == on) {
+		isDefault := c.Name == "fuse-io-uring" && c.State == off
+		if (c.Advice == "") != (c.State == on || isDefault) {
 			t.Errorf("%s is %s with the advice %q", c.Name, c.State, c.Advice)
 		}
 	}
@@ -53,8 +54,8 @@ func TestHostChecks(t *testing.T) {
 	}{
 		{func(*host) {}, "", "AVX2"},
 		{func(h *host) { h.fuseLoaded, h.fuseURing = false, "" }, "fuse-io-uring=unknown", "modprobe"},
-		{func(h *host) { h.fuseURing = "N" }, "fuse-io-uring=off", "echo Y"},
-		{func(h *host) { h.kernel, h.fuseURing = "6.9.0", "" }, "fuse-io-uring=off", "6.14"},
+		{func(h *host) { h.fuseURing = "N" }, "fuse-io-uring=off", "enables it"},
+		{func(h *host) { h.kernel, h.fuseURing = "6.9.0", "" }, "fuse-io-uring=off", "lacks it"},
 		{func(h *host) { h.kernel = "5.14.0" }, "", "the kernel offers it"}, // backports
 		{func(h *host) { h.fuseOffers = gofuse.CAP_DIRECT_IO_ALLOW_MMAP }, "passthrough=off idmap=off", "6.9"},
 		{func(h *host) { h.fuseErr = unix.EPERM }, "passthrough=unknown stream=unknown idmap=unknown", "as root"},
@@ -83,8 +84,7 @@ func TestMountChecks(t *testing.T) {
 		missing, text string
 	}{
 		{func(*mount, *host) {}, "", "over io_uring"},
-		{func(m *mount, _ *host) { m.flags &^= mountctl.UsesURing }, "fuse-io-uring=off", "--transport uring"},
-		{func(m *mount, h *host) { m.flags &^= mountctl.UsesURing; h.fuseURing = "" }, "fuse-io-uring=off", "6.14"},
+		{func(m *mount, _ *host) { m.flags &^= mountctl.UsesURing }, "fuse-io-uring=off", "the default"},
 		{func(m *mount, _ *host) { m.flags &^= mountctl.PassesWrites }, "write-passthrough=off", "--write-passthrough"},
 		{func(m *mount, _ *host) { m.cache.State = cachectl.NoCache }, noPassthrough, "--cache-dir DIR"},
 		{func(m *mount, h *host) { m.cache.State, h.fuseOffers = cachectl.NoCache, 0 }, noPassthrough, "also works without"},

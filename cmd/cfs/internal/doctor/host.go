@@ -86,17 +86,19 @@ func (h host) checks() []Check {
 	}
 }
 
+// checkFUSEURing has no advice for a host without FUSE over io_uring, which a default mount does
+// not use.
 func (h host) checkFUSEURing() Check {
 	const name = "fuse-io-uring"
 	switch {
 	case !h.fuseLoaded:
 		return Check{name, unknown, "the fuse module is not loaded", "as root, run: modprobe fuse"}
 	case h.fuseURing == "":
-		return Check{name, off, "the kernel lacks it", "use Linux 6.14 or later, with CONFIG_FUSE_IO_URING"}
+		return Check{name, off, "only --transport uring needs it; the kernel lacks it", ""}
 	case h.ringErr != nil:
-		return Check{name, off, "io_uring is unavailable", h.ringAdvice()}
+		return Check{name, off, "only --transport uring needs it; io_uring is unavailable", ""}
 	case h.fuseURing != "Y":
-		return Check{name, off, "disabled in the fuse module", "mount as root, or have root run: echo Y > " + fuseURingSetting}
+		return Check{name, off, "only --transport uring needs it; root's mount enables it", ""}
 	}
 	return Check{name, on, "enabled in the fuse module", ""}
 }

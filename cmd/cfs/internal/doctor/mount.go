@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 	"github.com/claudefs/claudefs/internal/cachectl"
 	"github.com/claudefs/claudefs/internal/mountctl"
 	"github.com/claudefs/claudefs/internal/mountinfo"
+	"github.com/claudefs/claudefs/internal/mountkeep"
 	"github.com/claudefs/claudefs/internal/units"
 )
 
@@ -69,7 +69,25 @@ func explain(err error) error {
 	return errno
 }
 
+// awaitsDaemon reports whether path is in a mount that waits for a new daemon, where every call
+// would block. It follows no symbolic links, and only root can see the daemon's lock.
+func awaitsDaemon(path string) bool {
+	abs, err := filepath.Abs(path)
+	if err != nil || os.Geteuid() != 0 {
+		return false
+	}
+	entry, _, found, err := mountinfo.Containing(abs)
+	if err != nil || !found || !entry.IsClaudeFS() {
+		return false
+	}
+	_, err = os.Stat(mountkeep.Dir(entry.Dev))
+	return err == nil && !mountkeep.Served(entry.Dev)
+}
+
 func probeMount(path string) (mount, error) {
+	if awaitsDaemon(path) {
+		return mount{}, syscall.ENOTCONN
+	}
 	dir, err := os.OpenFile(path, os.O_RDONLY|syscall.O_DIRECTORY, 0)
 	if err != nil {
 		return mount{}, err
@@ -105,19 +123,18 @@ func isUnknownRequest(err error) bool {
 }
 
 func (m mount) checks(h host) []Check {
-	return []Check{m.checkTransport(h), m.checkPassthrough(h), m.checkWritePassthrough(h), m.checkReadAhead()}
+	return []Check{m.checkTransport(), m.checkPassthrough(h), m.checkWritePassthrough(h), m.checkReadAhead()}
 }
 
-func (m mount) checkTransport(h host) Check {
+func (m mount) checkTransport() Check {
 	const name = "fuse-io-uring"
 	switch {
 	case m.flags&mountctl.UsesURing != 0:
-		return Check{name, on, "requests arrive over io_uring", ""}
+		return Check{name, on, "requests arrive over io_uring, so a crash of the daemon ends the mount", ""}
 	case m.flags&mountctl.ReportsFastPaths == 0:
 		return Check{name, unknown, oldDaemon, oldDaemonAdvice}
 	}
-	return Check{name, off, "requests arrive over /dev/fuse",
-		cmp.Or(h.checkFUSEURing().Advice, "keep this if the mount must survive a crash or --takeover of its daemon; otherwise --transport uring is faster for small requests")}
+	return Check{name, off, "requests arrive over /dev/fuse, the default", ""}
 }
 
 func (m mount) checkPassthrough(h host) Check {

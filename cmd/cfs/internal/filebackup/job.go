@@ -131,8 +131,7 @@ var errMountLost = errors.New("the temporary mount was removed while restic was 
 func (r *run) withMount(opt fuse.Options, f func() error) error {
 	point := filepath.Join(r.dir, filesName)
 	server, err := fuse.Mount(fuse.Config{
-		Mountpoint: point, Source: mountSource, Client: r.client, Options: opt,
-		Transport: fuse.TransportDev, Logger: r.log,
+		Mountpoint: point, Source: mountSource, Client: r.client, Options: opt, Logger: r.log,
 	})
 	if err != nil {
 		return err

@@ -22,7 +22,7 @@ func newConfig(t *testing.T) Config {
 	testkit.NeedFUSE(t)
 	return Config{
 		Mountpoint: t.TempDir(), Servers: testcluster.New(t, testcluster.Options{}).Addrs,
-		Source: "test:/", Timeout: time.Minute, Transport: fuse.TransportDev,
+		Source: "test:/", Timeout: time.Minute,
 	}
 }
 

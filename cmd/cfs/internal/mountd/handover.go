@@ -25,8 +25,7 @@ func (d *Daemon) listenForTakeovers() *takeover.Listener {
 		Fixed: d.cfg.fixedSettings(d.client), Root: d.cfg.Options.Root,
 	}
 	if err := d.server.CanSuspend(); err != nil {
-		offer.Refusal = err.Error() + "; only a mount with --transport dev (option transport=dev) " +
-			"can be taken over"
+		offer.Refusal = err.Error() + "; to allow takeovers, mount again without --transport uring"
 	}
 	if socket, watchdogUS := cli.Unit(); socket != "" {
 		offer.Service = &takeover.Service{Cgroup: ownCgroup(), NotifySocket: socket, WatchdogUS: watchdogUS}

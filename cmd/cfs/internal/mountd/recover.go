@@ -25,8 +25,7 @@ const exitTimeout = 3 * time.Second
 // keepDir is mountkeep.Dir for a lock file.
 func keepDir(lock string) string { return lock + ".d" }
 
-// recoverable reports whether the mount should survive a crash. Without a chosen transport, it does
-// so if the kernel or the memory limit leads to /dev/fuse.
+// recoverable reports whether the mount should survive a crash.
 func (c *Config) recoverable() bool { return c.Transport != fuse.TransportURing && lockOwner() == 0 }
 
 // saveSettings completes what a successor needs.
