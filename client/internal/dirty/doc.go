@@ -91,10 +91,10 @@
 //	Superseded, others  lost                    lost                    lost, with all later ones
 //	Fenced              freed                   stay                    lost to the fence
 //
-// A log is a file that still has a name, whose chunks are all appended, and whose commit did not
-// float yet. A commit that starts with a deferred truncation loses its own attribute changes, and
-// all later chunks and changes, if it is Lost or LeaseLost. Split is the one outcome that the
-// caller handles by itself.
+// A log is a file that still has a name, whose chunks are all appended, and whose commit neither
+// floats nor truncates. A commit that starts with a deferred truncation loses its own attribute
+// changes, and all later chunks and changes, if it is Lost or LeaseLost. Split is the one outcome
+// that the caller handles by itself.
 //
 // # Attribute changes
 //

@@ -49,7 +49,7 @@ type change struct {
 type model struct {
 	t   *testing.T
 	rng *rand.Rand
-	// appends selects a history of appends beside another client. The others overwrite and truncate.
+	// appends selects a history of appends beside another client. The others overwrite. Both truncate.
 	appends bool
 
 	f       File
@@ -71,6 +71,8 @@ type model struct {
 	command   []cfs.Op
 	fenced    bool // the commit
 	unfreed   map[*Chunk]bool
+	// movedFrom is the length of the file when the last commit was refused as Moved, or nil.
+	movedFrom *int
 
 	leader modelLeader
 
@@ -156,7 +158,8 @@ func (m *model) write() {
 	switch {
 	case m.appends:
 		c.off = m.f.End(m.size)
-		if m.lease == 0 {
+		// A lease that has lapsed in an outage no longer fixes the end, and may become valid again.
+		if m.lease != m.session.ID || m.oneIn(4) {
 			placement = []Placement{AtEnd, AtContendedEnd}[m.rng.IntN(2)]
 		}
 	case m.lease == 0 && m.f.MayAddRanged() && m.oneIn(2):
@@ -196,7 +199,7 @@ func (m *model) setAttr() {
 	to := cfs.Attr{UID: uint32(len(m.changes) + 1)}
 	asked := Change{Mask: cfs.SetUID, To: &to}
 	committed := cfs.Attr{Size: m.size}
-	empties := !m.appends && m.f.End(m.size) > 0 && m.oneIn(2)
+	empties := m.f.End(m.size) > 0 && m.oneIn(2)
 	if empties {
 		asked.Mask |= cfs.SetSize
 	}
@@ -277,6 +280,7 @@ func (m *model) finishCommit(mayFail bool) {
 	}
 	m.outcomes[outcome]++
 	m.logf("reply: %v", err)
+	m.checkProgress(outcome)
 
 	m.commit, m.size = nil, uint64(len(m.leader.content))
 	switch m.f.Finish(m, c, Reply{Err: err, Fenced: m.fenced, Size: m.size}) {
@@ -290,6 +294,20 @@ func (m *model) finishCommit(mayFail bool) {
 	case ForgetLease:
 		m.forgetLease(c.session)
 	}
+}
+
+// checkProgress checks that an append is refused again only if the file has changed again. A later
+// fault could end such a loop, and so hide it from the final flush.
+func (m *model) checkProgress(outcome Outcome) {
+	size, last := len(m.leader.content), m.movedFrom
+	m.movedFrom = nil
+	if outcome != Moved {
+		return
+	}
+	if last != nil && *last == size {
+		m.fatalf("an append is refused twice for the same size")
+	}
+	m.movedFrom = &size
 }
 
 func (m *model) forgetLease(s Session) {
@@ -381,7 +399,7 @@ func (m *model) check() {
 				m.fatalf("attribute change %d is neither committed nor reported", c.number)
 			}
 		case m.appends:
-			committed, salvaged := bytes.Count(m.leader.content, []byte{c.number}), m.salvagedBytes[c.number]
+			committed, salvaged := m.leader.count(c.number), m.salvagedBytes[c.number]
 			if committed > c.size || committed+salvaged < c.size || salvaged > 0 && !reported {
 				m.fatalf("of append %d, %d bytes are committed and %d lost", c.number, committed, salvaged)
 			}
@@ -407,7 +425,8 @@ func (m *model) checkIndex() {
 
 // checkRead compares a read with the calls so far, if all of them have succeeded.
 func (m *model) checkRead() {
-	if m.appends || m.losses > 0 || len(m.abandoned) > 0 {
+	// The loss of a replaced session's changes is certain, although EndSession has yet to report it.
+	if m.appends || m.losses > 0 || len(m.ending) > 0 || len(m.abandoned) > 0 {
 		return
 	}
 	var want []byte
@@ -448,14 +467,20 @@ func (m *model) run() {
 			m.endSessions()
 		case m.oneIn(2):
 			m.disturb()
+		default: // Only a clean file can defer a truncation.
+			m.flush()
+			m.setAttr()
 		}
 		m.advance()
 		m.check()
 		m.checkIndex()
 		m.checkRead()
 	}
+	m.flush()
+}
 
-	// Once the faults end, a flush must finish, and free everything.
+// flush checks that a flush without faults finishes, and frees everything.
+func (m *model) flush() {
 	for round := 0; !m.f.IsEmpty() || m.commit != nil || len(m.puts)+len(m.requests) > 0; round++ {
 		if round > 10*modelSteps {
 			m.fatalf("the flush does not end")

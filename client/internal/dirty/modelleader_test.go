@@ -11,6 +11,7 @@ import (
 // modelLeader is the committed state of the model's file.
 type modelLeader struct {
 	content []byte
+	removed []byte // by truncations
 	uid     uint32
 	lease   cfs.SessionID
 	// newestAt has the newest change that has been committed at each offset, also if it was truncated.
@@ -24,6 +25,11 @@ func writeAt(content []byte, off uint64, p []byte) []byte {
 	content = append(content, make([]byte, max(0, int(off)+len(p)-len(content)))...)
 	copy(content[off:], p)
 	return content
+}
+
+// count returns how many bytes of an append have been committed.
+func (l *modelLeader) count(number byte) int {
+	return bytes.Count(l.content, []byte{number}) + bytes.Count(l.removed, []byte{number})
 }
 
 // store puts a chunk. An inline extent refers to the chunk's buffer, as in the client.
@@ -56,7 +62,12 @@ func (m *model) reply(mayFail bool) error {
 	}
 	if mayFail && m.oneIn(4) {
 		refusals := []cfs.Kind{cfs.StaleEpoch, cfs.InlineFull, cfs.StaleEpoch, cfs.InlineFull, cfs.TooBig, cfs.NoSpace}
-		if c.HasChanges() && m.oneIn(4) {
+		// Commits that truncate are rare, so more of them are superseded.
+		odds := 4
+		if c.empties {
+			odds = 2
+		}
+		if c.HasChanges() && m.oneIn(odds) {
 			return cfs.Superseded
 		}
 		return refusals[m.rng.IntN(len(refusals))]
@@ -83,12 +94,19 @@ func (m *model) sendInParts() error {
 
 func (m *model) apply(command []cfs.Op) error {
 	l := &m.leader
+	// A command is atomic, so a refused append also undoes the truncation before it.
+	size := uint64(len(l.content))
+	for i := range command {
+		switch op := &command[i]; {
+		case op.Mask == cfs.SetSize:
+			size = 0
+		case op.Kind == cfs.OpWrite && ops.IsAppend(op) && op.Extents[0].Off != size:
+			return cfs.Conflict
+		}
+	}
 	for i := range command {
 		switch op := &command[i]; {
 		case op.Kind == cfs.OpWrite:
-			if ops.IsAppend(op) && op.Extents[0].Off != uint64(len(l.content)) {
-				return cfs.Conflict
-			}
 			for _, x := range op.Extents {
 				m.applyExtent(op, x)
 			}
@@ -97,7 +115,7 @@ func (m *model) apply(command []cfs.Op) error {
 		case !op.Lease && !m.leaseTakenAway:
 			m.fatalf("an attribute change has outlived its lease")
 		case op.Mask == cfs.SetSize:
-			l.content = nil
+			l.content, l.removed = nil, append(l.removed, l.content...)
 			l.emptiedBy = byte(op.AtNS)
 		case op.Attr.UID < l.uid:
 			m.fatalf("attribute change %d is committed after %d", op.Attr.UID, l.uid)

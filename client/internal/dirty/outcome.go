@@ -135,6 +135,10 @@ func (f *File) Finish(env Env, c *Commit, r Reply) Followup {
 		return f.retryAttrs(c)
 
 	case Moved:
+		if c.empties {
+			// The next commit truncates again, so the append would never meet the committed size.
+			r.Size = 0
+		}
 		// The stripes are still good. The next commit checks the new offset in the same way.
 		f.moveTo(live, r.Size)
 		return f.retryAttrs(c)
@@ -255,7 +259,9 @@ func (f *File) superseded(env Env, c *Commit, live []*Chunk, r Reply) Followup {
 	onlyAppends := !slices.ContainsFunc(f.chunks, func(k *Chunk) bool { return !k.appended })
 	// A floating chunk that is superseded has met a truncation, and not just another append.
 	hadFixedOffsets := len(c.chunks) > 0 && !c.mode.floats()
-	if onlyAppends && hadFixedOffsets && !r.Unlinked {
+	// Appends after a truncation are the file's new content, and do not continue another client's.
+	isLog := onlyAppends && hadFixedOffsets && !c.empties && !r.Unlinked
+	if isLog {
 		// Appended data is valid at any offset. It follows the other client's, as on a shared log.
 		for _, k := range f.chunks {
 			k.key.Mode = k.key.Mode.floating()
