@@ -45,7 +45,8 @@ func (c *Client) doIn(ctx context.Context, s *session.Session, cred cfs.Cred, op
 		return nil, false, err
 	}
 	direct := c.writeBehind.describe(ops)
-	direct.User = loss.CallerOf(ctx).User()
+	by := loss.CallerOf(ctx).Writer()
+	direct.User, direct.Shell = by.User, by.Shell.User
 	// After this, the earlier changes have succeeded or failed. The guard runs again before the
 	// command is sent, and so sees a stop that one of them has caused.
 	leave, err := c.queue.Admit(ctx, direct)

@@ -31,7 +31,7 @@ func (c *core) whileInContact(ctx context.Context) (_ context.Context, stop func
 // During an outage it leaves them dirty and returns. The kernel waits for write-back
 // uninterruptibly, so a killed process could not exit otherwise. The calls that promise visibility
 // or durability (msync, fsync, close and unlocking) wait for the commit by themselves.
-func (f *File) commitStores(ctx context.Context) error {
+func (f *File) commitStores(ctx context.Context, at *spot) error {
 	if f.n.has(coherence.BufferWrites) {
 		return nil
 	}
@@ -43,5 +43,5 @@ func (f *File) commitStores(ctx context.Context) error {
 	if err := f.n.sync(ctx); err != nil && !errors.Is(context.Cause(ctx), errNoContact) {
 		return err
 	}
-	return f.checkError(ctx, true)
+	return f.n.errorDuring(at)
 }

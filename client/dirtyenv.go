@@ -16,12 +16,7 @@ func (n *inode) env() dirty.Env { return dirtyEnv{n} }
 func (e dirtyEnv) Free(k *dirty.Chunk) { e.n.c.free(chunkOf(k)) }
 
 // Salvage implements dirty.Env.
-func (e dirtyEnv) Salvage(k *dirty.Chunk, cause error) {
-	e.n.contentAtRisk = true
-	if n := e.n; !n.gone && !n.c.meansDeleted(cause) {
-		n.c.salvage.add(n.ino, k.Off(), k.Data(), cause)
-	}
-}
+func (e dirtyEnv) Salvage(k *dirty.Chunk, cause error) { e.n.salvageLocked(k, cause) }
 
 // Lose implements dirty.Env.
 func (e dirtyEnv) Lose(cause error) { e.n.loseLocked(cause) }

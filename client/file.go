@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync/atomic"
@@ -141,6 +142,9 @@ func (f *File) Attr(ctx context.Context) (cfs.Attr, error) { return f.c.GetAttr(
 // durable. A failure of an earlier write to the inode, by any handle, is returned
 // here, at Flush or Close, once for each handle that was open then, and at its next Sync in any case. One that no
 // handle has told of is returned at the first Sync of a later one.
+//
+// If Write takes less than all of Deferred data, the caller must keep the rest, or pass it to
+// [Client.SaveRefused].
 func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 	return f.write(ctx, p, off, nil)
 }
@@ -148,9 +152,11 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 // write is Write of bytes that may already be stored; see dirty.Write.
 func (f *File) write(ctx context.Context, p []byte, off uint64, borrowed []cfs.Extent) (int, error) {
 	from := f.origin(ctx)
-	if err := f.checkError(ctx, true); err != nil {
-		f.n.salvageDeferred(from, p, off, err)
-		return 0, err
+	// No program would get the error from Deferred data, which would only be lost too.
+	if !from.Deferred {
+		if err := f.checkError(ctx, true); err != nil {
+			return 0, err
+		}
 	}
 	if err := f.c.paceWrite(ctx, len(p), from); err != nil {
 		return 0, err
@@ -171,22 +177,10 @@ func (f *File) write(ctx context.Context, p []byte, off uint64, borrowed []cfs.E
 		at.placement = dirty.InLeasedRange
 	}
 	n, err := f.n.write(ctx, p, &at)
-	switch {
-	case err != nil:
-		if isFinalRefusal(err) {
-			f.n.salvageDeferred(from, p, off, err)
-		}
-		if at.isContended() && n > 0 && f.n.sync(ctx) != nil {
-			n = 0 // The bytes of a short write must be visible.
-		}
-	case f.flags&(unix.O_SYNC|unix.O_DSYNC) != 0:
-		err = f.Sync(ctx)
-	case from.Deferred && !at.isContended() && !at.awaited && f.n.isRecorded():
-		err = f.commitStores(ctx)
-	case at.isContended() || at.expiry == expiresUntilCommitted || !at.isRanged() && !f.n.mayBuffer(ctx) || at.awaited || !f.n.isRecorded():
-		if err = f.n.sync(ctx); err == nil {
-			err = f.checkError(ctx, true)
-		}
+	if err == nil {
+		err = f.finishWrite(ctx, &at)
+	} else if n > 0 && !from.Deferred && f.finishWrite(ctx, &at) != nil {
+		n = 0 // A short write succeeds for its bytes, so those must be as safe as any.
 	}
 	if at.request != nil {
 		if err = f.n.endRequest(at.request, err); err != nil {
@@ -194,6 +188,33 @@ func (f *File) write(ctx context.Context, p []byte, off uint64, borrowed []cfs.E
 		}
 	}
 	return n, err
+}
+
+// finishWrite accepts the bytes of a write, or else waits for their commit.
+func (f *File) finishWrite(ctx context.Context, at *spot) error {
+	isSync := f.flags&(unix.O_SYNC|unix.O_DSYNC) != 0
+	mustWait := isSync || at.isContended() || at.awaited
+	switch {
+	case isSync && !at.from.Deferred:
+		return cmp.Or(f.Sync(ctx), f.n.errorDuring(at))
+	case mustWait:
+	case at.from.Deferred:
+		if f.n.acceptWrite(at) {
+			return f.commitStores(ctx, at)
+		}
+	case at.expiry == expiresUntilCommitted:
+	case at.isRanged() || f.n.mayBuffer(ctx):
+		if !at.begun || f.n.acceptWrite(at) {
+			return nil
+		}
+	}
+	if err := f.n.sync(ctx); err != nil {
+		return err
+	}
+	if at.from.Deferred { // The error stays for the program's next call.
+		return f.n.errorDuring(at)
+	}
+	return cmp.Or(f.checkError(ctx, true), f.n.errorDuring(at))
 }
 
 // Flush puts and commits what has been written to the inode, unless this client owns it: then others get it by

@@ -41,34 +41,32 @@ type inode struct {
 
 	streams stripeio.Streams // the sequential readers of all handles
 
-	mu        sync.Mutex
-	attr      cfs.Attr // the newest that the cluster has reported
-	state     coherence.Machine
-	writers   int  // handles that may write
-	active    bool // one of them has written, or was opened in order to
-	acquiring bool // a command asks for its exclusive lease
-	gone      bool // this client has removed its last name
-	truncated bool // since the last close
-	disclosed bool // another client may have seen the attributes that it had under an exclusive lease
-	// contentAtRisk is set if a loss of the dirty state would affect the content, and not just
-	// attributes. It may be set late, when the data is dropped.
-	contentAtRisk bool
-	dirty         dirty.File
-	errs          writeErrors
-	users         fileUsers
-	record        inodeRecord
-	commit        *commit         // the one that is queued or in flight, or nil
-	closes        []closedData    // oldest first
-	waiters       int             // for a commit
-	stalls        uint64          // how often a full cluster has blocked its commit
-	moved         notify.Notifier // fires when dirty data leaves, or the exclusive lease ends
-	returning     leaseReturn
-	shares        shareRecalls
-	extents       extentCache
-	allocation    allocation
-	queued        queuedState
-	renamed       lastRename
-	volumeSeen    volumeSeen
+	mu         sync.Mutex
+	attr       cfs.Attr // the newest that the cluster has reported
+	state      coherence.Machine
+	writers    int  // handles that may write
+	active     bool // one of them has written, or was opened in order to
+	acquiring  bool // a command asks for its exclusive lease
+	gone       bool // this client has removed its last name
+	truncated  bool // since the last close
+	disclosed  bool // another client may have seen the attributes that it had under an exclusive lease
+	dirty      dirty.File
+	accepted   acceptance
+	errs       writeErrors
+	users      fileUsers
+	record     inodeRecord
+	commit     *commit         // the one that is queued or in flight, or nil
+	closes     []closedData    // oldest first
+	waiters    int             // for a commit
+	stalls     uint64          // how often a full cluster has blocked its commit
+	moved      notify.Notifier // fires when dirty data leaves, or the exclusive lease ends
+	returning  leaseReturn
+	shares     shareRecalls
+	extents    extentCache
+	allocation allocation
+	queued     queuedState
+	renamed    lastRename
+	volumeSeen volumeSeen
 	// supersededAt is when the client returned from an absence in which another changed the file, or
 	// after which its writers were fenced. The front end must not write back older data.
 	supersededAt time.Time

@@ -89,16 +89,11 @@ func (wb *writeBehind) recordLostOp(p *queuedOp, cause error) {
 	if p.Renamed != 0 {
 		in.Inodes = append(in.Inodes, p.Renamed)
 	}
+	// Its first effect is on a directory that the client has leased, and so knows.
+	dir := p.effects[0].n
+	dir.mu.Lock()
+	volume, _ := dir.volumeLocked(0)
+	dir.mu.Unlock()
+	in.Volumes = []cfs.VolumeID{volume}
 	wb.ledger.Record(in)
-}
-
-// recordLostChangeLocked enters the loss of a file's data or attributes into the ledger.
-func (n *inode) recordLostChangeLocked(kind loss.Kind, cause error) {
-	writers := n.users.writers()
-	// The failed create of a directory gets here too, although it has no changes of its own. An
-	// incident without writers would stop every process on the machine.
-	hasUnknownWriter := n.writers > 0 || len(n.closes) > 0
-	if len(writers) > 0 || hasUnknownWriter {
-		n.c.ledger.Record(loss.Incident{Kind: kind, Inodes: []cfs.Ino{n.ino}, Writers: writers, Cause: cause})
-	}
 }

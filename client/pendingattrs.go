@@ -33,7 +33,8 @@ func (n *inode) deferAttrs(by loss.Writer, mask cfs.SetMask, a *cfs.Attr, alloca
 	change.AtNS = n.c.sessions.Dates.NS(now)
 	n.dirty.Defer(change, &n.attr, n.overlayLocked().Mode, now)
 	n.changedByLocked(by)
-	n.contentAtRisk = n.contentAtRisk || mask&cfs.SetSize != 0
+	n.accepted.accept(&n.dirty)
+	n.accepted.content = n.accepted.content || mask&cfs.SetSize != 0
 	if n.state.Use(now); n.writers == 0 {
 		n.markClosedLocked()
 	}

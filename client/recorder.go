@@ -30,6 +30,8 @@ const (
 	// PendingErrorOnly is set if the inode has no change, but an error that a handle may still have to
 	// report. Its loss is in the ledger already.
 	PendingErrorOnly
+	// PendingSetter stands alone, for a record that only names a writer who has changed attributes.
+	PendingSetter
 )
 
 // Recorder keeps track of a client's uncommitted changes and locks, in memory that outlives the
@@ -49,8 +51,8 @@ type Recorder interface {
 
 // writerRecorder is a Recorder that also keeps who has made the changes.
 type writerRecorder interface {
-	// AddPendingBy is AddPending with a writer. If p is 0, the record only names a writer of the
-	// inode.
+	// AddPendingBy is AddPending with a writer. If p is 0 or PendingSetter, the record only names a
+	// writer of the inode.
 	AddPendingBy(i cfs.Ino, p Pending, w loss.Writer) uint32
 }
 
@@ -158,16 +160,16 @@ func (n *inode) pendingLocked(p Pending) Pending {
 	if d.HasAttrs() {
 		p |= attrsPending(d.AttrMask())
 	}
-	if d.HasData() {
+	if d.HasData() && n.accepted.pending {
 		p |= PendingChange | PendingData
 	}
-	if p&PendingData != 0 {
+	if p&PendingData != 0 || d.HasData() {
 		// Other clients may have synced bytes that this one has not seen yet.
 		s := n.state.State()
 		r.unsynced = r.unsynced || n.attr.Size == 0 && s != coherence.Shared && s != coherence.Ranged
-		if r.unsynced {
-			p |= PendingUnsynced
-		}
+	}
+	if p&PendingData != 0 && r.unsynced {
+		p |= PendingUnsynced
 	}
 	if p != 0 && len(n.closes) > 0 {
 		p |= PendingOrdered
@@ -192,15 +194,10 @@ func attrsPending(mask cfs.SetMask) Pending {
 	return PendingChange
 }
 
-// isRecorded reports whether the inode's record covers its dirty data.
-func (n *inode) isRecorded() bool {
-	if n.c.recording.recorder.Load() == nil {
-		return true
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
+// isRecordedLocked reports whether the inode's record covers its accepted data.
+func (n *inode) isRecordedLocked() bool {
 	// A record that names a command does not cover a write that has come since.
-	isCurrent := n.record.id != 0 && !n.record.sent
+	isCurrent := n.record.pending&(PendingData|PendingErrorOnly) == PendingData && !n.record.sent
 	return isCurrent || n.recordLocked(0)
 }
 
@@ -277,8 +274,12 @@ func (r *recording) addWriter(i cfs.Ino, use fileUse) uint32 {
 	if rec == nil || !use.Writes {
 		return 0
 	}
+	var p Pending
+	if use.SetsAttrs {
+		p = PendingSetter
+	}
 	if byWriter, ok := (*rec).(writerRecorder); ok {
-		return byWriter.AddPendingBy(i, 0, use.Writer)
+		return byWriter.AddPendingBy(i, p, use.Writer)
 	}
 	return 0
 }

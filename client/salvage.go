@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"log/slog"
 	"maps"
 	"slices"
@@ -211,31 +210,6 @@ func (p *pathFinder) path(ctx context.Context, i cfs.Ino) (path string) {
 		i, path = link.Dir, "/"+link.Name+path
 	}
 	return path
-}
-
-// isFinalRefusal reports whether a write was refused because it is older than another client's, or
-// follows the last flush.
-func isFinalRefusal(err error) bool {
-	return errors.Is(err, cfs.NoSession) || errors.Is(err, cfs.Superseded) || errors.Is(err, errClosing)
-}
-
-// salvageDeferred saves a refused write if the application has seen it succeed. WritesLost reports
-// it from then on.
-func (n *inode) salvageDeferred(from Origin, data []byte, off uint64, err error) {
-	if !from.Deferred {
-		return
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.errs.lost = timedError{time.Now(), err}
-	n.recordLostChangeLocked(loss.Data, err)
-	n.c.salvage.add(n.ino, off, data, err)
-}
-
-// SaveRefused puts data into a recovery file that the front end itself has had to refuse, although
-// the application has seen it succeed.
-func (c *Client) SaveRefused(i cfs.Ino, data []byte, off uint64, cause error) {
-	c.salvage.add(i, off, data, cause)
 }
 
 // noteRead records that the front end reads a range of a file, which may replace pages whose stores

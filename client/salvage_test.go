@@ -17,7 +17,7 @@ func TestEachSessionLossHasItsOwnRecoveryFile(t *testing.T) {
 		c := cl.mount(t, func(cfg *client.Config) { cfg.RecoveryDir = dir })
 		f := create(t, c, "f")
 		deferred := context.WithValue(t.Context(), client.OriginKey{}, &client.Origin{Opened: time.Unix(0, f.State().OpenedNS), Deferred: true})
-		write(t, f, []byte("dirty"), 0) // The first write-back reports this loss.
+		write(t, f, []byte("dirty"), 0)
 		for _, page := range []string{"first", "second"} {
 			time.Sleep(time.Millisecond)
 			cl.expire(c.Session())
@@ -26,6 +26,7 @@ func TestEachSessionLossHasItsOwnRecoveryFile(t *testing.T) {
 			time.Sleep(time.Millisecond)
 			_, err := f.Write(deferred, []byte(page), 5)
 			wantKind(t, err, cfs.NoSession)
+			c.SaveRefused(inoOf(f), []byte(page), 5, err)
 			wantKind(t, c.WritesLost(inoOf(f), before), cfs.NoSession)
 			time.Sleep(time.Second) // The file gets its path.
 		}
@@ -38,6 +39,6 @@ func TestEachSessionLossHasItsOwnRecoveryFile(t *testing.T) {
 			must(t, err)
 			same(t, paths[i], got, []byte(want))
 		}
-		must(t, f.Close(t.Context()))
+		wantKind(t, f.Close(t.Context()), cfs.NoSession)
 	})
 }

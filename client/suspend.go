@@ -106,7 +106,9 @@ func (n *inode) save() savedInode {
 	lostIn, lostAt := n.state.LocksLost()
 	var uses []fileUse
 	for _, u := range n.users.all {
-		uses = append(uses, u.fileUse)
+		if !u.SetsAttrs { // Those changes are committed.
+			uses = append(uses, u.fileUse)
+		}
 	}
 	return savedInode{
 		Ino: n.ino, Attr: n.attr, Open: n.isOpen(), Written: n.writers > 0, Registered: n.registered.Load(), Shared: n.state.State() == coherence.Shared,

@@ -206,9 +206,6 @@ func (n *inode) fence(users []cfs.User, lockLost bool) {
 		n.dirty.Drop(n.env(), errFenced)
 		n.dropExtentsLocked()
 	}
-	if dirty && !n.gone {
-		n.c.salvage.add(n.ino, 0, nil, errFenced)
-	}
 	if dirty || n.writers > 0 {
 		// The front end's pages may have the dropped data, and stores that it has not passed on yet.
 		n.supersededAt = time.Now()

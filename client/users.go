@@ -13,6 +13,8 @@ import (
 type fileUse struct {
 	loss.Writer
 	Writes bool `json:",omitzero"`
+	// SetsAttrs is set, with Writes, for a deferred change of attributes.
+	SetsAttrs bool `json:",omitzero"`
 }
 
 // fileUser is a fileUse of an inode.
@@ -36,14 +38,26 @@ func (f *File) OpenedBy(w loss.Writer) {
 	n := f.n
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	f.use, f.named = fileUse{w, f.writes()}, true
+	f.use, f.named = fileUse{Writer: w, Writes: f.writes()}, true
 	n.countHandleLocked(f.use, 1)
 }
 
 // WritingFor names another writer than the handle's opener, such as a job that has inherited the
 // descriptor. The changes until done is called belong to both.
-func (f *File) WritingFor(w loss.Writer) (done func()) {
-	n, use := f.n, fileUse{w, true}
+func (f *File) WritingFor(w loss.Writer) (done func()) { return f.n.writingFor(w) }
+
+// WritingFor is File.WritingFor for a writer whose handle has not outlived an earlier process.
+func (c *Client) WritingFor(i cfs.Ino, w loss.Writer) (done func()) {
+	n := c.open(i)
+	written := n.writingFor(w)
+	return func() {
+		written()
+		c.release(n)
+	}
+}
+
+func (n *inode) writingFor(w loss.Writer) (done func()) {
+	use := fileUse{Writer: w, Writes: true}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	// It counts as a handle meanwhile, so that a commit cannot prune it before its change is there.
@@ -77,7 +91,7 @@ func (n *inode) userLocked(use fileUse) *fileUser {
 // changedByLocked records that a change has just been made without a handle.
 func (n *inode) changedByLocked(w loss.Writer) {
 	if w != (loss.Writer{}) {
-		n.userLocked(fileUse{w, true}).upTo = n.dirty.Mark()
+		n.userLocked(fileUse{Writer: w, Writes: true, SetsAttrs: true}).upTo = n.dirty.Mark()
 	}
 }
 
@@ -92,7 +106,8 @@ func (n *inode) pruneUsersLocked() {
 		if !n.isOpen() {
 			u.handles = 0
 		}
-		if u.handles > 0 || u.Writes && keepWriters {
+		mayHaveMapped := u.Writes && !u.SetsAttrs && keepWriters
+		if u.handles > 0 || mayHaveMapped {
 			u.upTo = n.dirty.Mark()
 		} else if n.dirty.IsDone(u.upTo) && n.queued.ops == 0 {
 			n.c.recording.remove(u.record)
@@ -116,10 +131,21 @@ func (u *fileUsers) writers() (writers []loss.Writer) {
 	return writers
 }
 
-// writingUsers returns the users of the writers. Unknown writers may be any user.
+// attrSetters returns the writers who have changed attributes.
+func (u *fileUsers) attrSetters() (setters []loss.Writer) {
+	for i := range u.all {
+		if u.all[i].SetsAttrs {
+			setters = append(setters, u.all[i].Writer)
+		}
+	}
+	return setters
+}
+
+// writingUsers returns the users of the writers and of their shells. Unknown writers may be any
+// user.
 func (u *fileUsers) writingUsers() (users []cfs.User) {
 	for _, w := range u.writers() {
-		users = append(users, w.User)
+		users = append(users, w.Users()...)
 	}
 	if len(users) == 0 {
 		return []cfs.User{cfs.AnyUser}

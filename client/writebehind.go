@@ -58,7 +58,8 @@ type author struct {
 
 func newQueuedOp(s *session.Session, by author, op cfs.Op, effects ...effect) *queuedOp {
 	p := &queuedOp{by: by, effects: effects}
-	p.Session, p.Cred, p.User, p.Ops, p.Value = s, by.cred, by.User, []cfs.Op{op}, p
+	p.Session, p.Cred, p.Ops, p.Value = s, by.cred, []cfs.Op{op}, p
+	p.User, p.Shell = by.User, by.Shell.User
 	return p
 }
 

@@ -153,8 +153,10 @@ type backend struct {
 	ledger *loss.Ledger
 	// pathOf is Client.Path, and may be nil. It takes the cluster's inode numbers.
 	pathOf func(context.Context, cfs.Ino) string
-	// saveRefused is Client.SaveRefused, or nil if the files are not a client's.
+	// saveRefused is Client.SaveRefused.
 	saveRefused func(i cfs.Ino, data []byte, off uint64, cause error)
+	// writingFor is Client.WritingFor.
+	writingFor func(cfs.Ino, loss.Writer) (done func())
 
 	// usageOf is Client.UsageOf. It takes the cluster's inode numbers.
 	usageOf func(context.Context, cfs.Ino, cfs.OwnerKind, uint32) (client.OwnerUsage, error)
@@ -216,5 +218,5 @@ func (clientCopier) CopyRange(ctx context.Context, src, dst file, srcOff, dstOff
 
 func clientBackend(c *client.Client) backend {
 	return backend{namespace: c, inodes: clientInodes{c}, syncer: c, leases: c, pageRights: c, xattrs: c, copier: clientCopier{}, tmpfiles: clientInodes{c}, locker: c, explorer: c,
-		ledger: c.Losses(), pathOf: c.Path, saveRefused: c.SaveRefused, usageOf: c.UsageOf, newReadBatch: c.NewReadBatch}
+		ledger: c.Losses(), pathOf: c.Path, saveRefused: c.SaveRefused, writingFor: c.WritingFor, usageOf: c.UsageOf, newReadBatch: c.NewReadBatch}
 }

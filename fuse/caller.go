@@ -105,7 +105,12 @@ func syscallOf(tid uint32) int {
 type procThreads struct{}
 
 // Exiting reports whether a thread is gone or exiting.
-func (procThreads) Exiting(tid uint32) bool { return goneOrFlagged(tid, exiting) }
+func (procThreads) Exiting(tid uint32) bool {
+	// A thread closes descriptors in exec(2) too, and a read of its flags would wait for that call.
+	// One that is exiting has given up its memory by then.
+	status, _ := statusOf(tid, "status")
+	return statusField(status, "VmSize") == nil && goneOrFlagged(tid, exiting)
+}
 
 // Gone implements fusehost.Exits. Unlike /proc, kill(2) tells a hidden thread from an absent one.
 func (procThreads) Gone(tid uint32) bool { return unix.Kill(int(tid), 0) == unix.ESRCH }

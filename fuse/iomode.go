@@ -56,7 +56,7 @@ func (fs *fileSystem) newPassthrough(cache *filecache.Cache, writes bool) *passt
 		Cache: cache, Files: passFiles{fs.backend}, Rights: fs.backend, Logger: fs.log,
 		Writes: writes, Tuning: fs.passTuning, UnpinnedMode: fs.unpinned,
 		OnOpen:       func(o passthrough.Outcome) { fs.metrics.passed[o].Inc() },
-		OnStalePages: fs.caches.distrustPages, OnMappedWrite: fs.warnOfSharedMapping,
+		OnStalePages: fs.caches.distrustPages, OnMappedWrite: fs.warnOfSharedMapping, SaveRefused: fs.saveRefused,
 	})
 }
 

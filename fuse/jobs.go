@@ -36,12 +36,11 @@ func (c *requestCaller) User() cfs.User {
 func (c *requestCaller) isOnBehalfOfNobody() bool { return c.op == opRelease || c.origin.Deferred }
 
 // Writer implements loss.Caller.
-func (c *requestCaller) Writer() (w loss.Writer) {
-	if c.pid != 0 && !c.isOnBehalfOfNobody() {
-		w = c.fs.jobs.callerOf(c.pid, c.start).writer(&c.fs.jobs)
+func (c *requestCaller) Writer() loss.Writer {
+	if c.pid == 0 || c.isOnBehalfOfNobody() {
+		return loss.Writer{User: c.User()}
 	}
-	w.User = c.User()
-	return w
+	return c.fs.jobs.callerOf(c.pid, c.start).writer(&c.fs.jobs, c.User())
 }
 
 // Origin implements loss.Caller.
@@ -51,6 +50,28 @@ func (c *requestCaller) Origin(ticks uint64) loss.Origin {
 
 // Exempt implements loss.Caller.
 func (c *requestCaller) Exempt() bool { return !stopsWithJob[c.op] || c.origin.Deferred || c.readsOnly }
+
+// Volume implements loss.Changer. Names move and are linked only within a volume, so the request's
+// own inode decides.
+func (c *requestCaller) Volume() (cfs.VolumeID, error) {
+	// The client asks again while the change is in flight, when the cache cannot answer.
+	if c.volume == nil {
+		a, err := c.fs.inodes.GetAttr((*request)(c), c.node)
+		if err != nil {
+			return 0, err
+		}
+		c.volume = new(a.Volume)
+	}
+	return *c.volume, nil
+}
+
+// WaitingSince implements loss.Changer.
+func (c *requestCaller) WaitingSince() time.Time {
+	if !changesNames[c.op] {
+		return time.Time{}
+	}
+	return c.fs.waits.callBegan((*request)(c))
+}
 
 // jobCache has the control groups and the origins of the threads that have just made requests.
 type jobCache struct {
@@ -73,6 +94,23 @@ func (c *jobCache) identify(tid uint32, groups string) loss.Writer {
 	return loss.Writer{Group: max(crc32.ChecksumIEEE([]byte(groups)), 1), Instance: c.source.Instance(g)}
 }
 
+// withLineage completes a result of identify, for a thread that acts as a user.
+func (c *jobCache) withLineage(w loss.Writer, tid uint32, u cfs.User) loss.Origin {
+	w.User = u
+	if w.Group == 0 {
+		return loss.Origin{Writer: w}
+	}
+	l := c.source.Lineage(tid)
+	w.Role = l.Role
+	// A mount that does not know users stops the whole group anyway.
+	if shellUser := cfs.UserOf(l.ShellUID); l.Shell != 0 && !u.MayBe(shellUser) {
+		if shell := c.identify(l.Shell, string(c.source.ControlGroups(l.Shell))); shell.Group != 0 {
+			w.Shell = loss.Shell{User: shellUser, Group: shell.Group, Instance: shell.Instance, Session: l.Session}
+		}
+	}
+	return loss.Origin{Writer: w, Session: l.Session}
+}
+
 // originOf returns the origin of a thread that acts as a user.
 func (c *jobCache) originOf(tid uint32, u cfs.User, ticks uint64) loss.Origin {
 	return c.origins.get(originKey{tid, u, ticks}, func() loss.Origin {
@@ -80,15 +118,17 @@ func (c *jobCache) originOf(tid uint32, u cfs.User, ticks uint64) loss.Origin {
 		if a.PID == 0 {
 			return loss.Origin{}
 		}
-		o := loss.Origin{Writer: c.identify(a.PID, string(c.source.ControlGroups(a.PID))), Adopted: a.Adopted}
-		if o.Group == 0 { // It has exited since it was found, so the thread is an orphan now.
-			o = loss.Origin{Writer: c.identify(tid, string(c.source.ControlGroups(tid))), Adopted: true}
-			a.SameUser = true
+		w := c.identify(a.PID, string(c.source.ControlGroups(a.PID)))
+		if w.Group == 0 { // It has exited since it was found, so the thread is an orphan now.
+			a = fusehost.Ancestor{PID: tid, SameUser: true, Adopted: true}
+			w = c.identify(tid, string(c.source.ControlGroups(tid)))
 		}
-		o.User = cfs.UserOf(a.UID)
+		user := cfs.UserOf(a.UID)
 		if a.SameUser {
-			o.User = u
+			user = u
 		}
+		o := c.withLineage(w, a.PID, user)
+		o.Adopted = a.Adopted
 		return o
 	})
 }
@@ -138,7 +178,9 @@ func (h *openFile) noteWriter(r *request) (done func()) {
 	w := r.caller().Writer()
 	// Root in the opener's group works for it, as a thread of Samba does.
 	actsForOpener := w.User == cfs.UserOf(0) || w.User == h.opener.User
-	isOpeners := actsForOpener && w.InSameGroup(h.opener)
+	// The orphan of a step no longer belongs to the job of its shell.
+	hasLeftShell := h.opener.IsStep() && w.Shell != h.opener.Shell
+	isOpeners := actsForOpener && w.InSameGroup(h.opener) && !hasLeftShell
 	// So does a thread of the kernel, which has no group.
 	f, buffers := h.file.(bufferingFile)
 	if isOpeners || w.Group == 0 || !buffers {

@@ -52,11 +52,20 @@ func (s *jobSurvey) process(pid uint32) *process {
 	}
 	status, err := procjobs.StatusOf(pid)
 	if groups := string(s.host.ControlGroups(pid)); err == nil && groups != "" {
-		p = &process{jobs: s.jobs, pid: pid, groups: groups, writer: s.jobs.identify(pid, groups)}
-		p.writer.User = cfs.UserOf(status.UID())
+		w := s.jobs.withLineage(s.jobs.identify(pid, groups), pid, cfs.UserOf(status.UID())).Writer
+		p = &process{jobs: s.jobs, pid: pid, groups: groups, writer: w}
 	}
 	s.read[pid] = p
 	return p
+}
+
+func (s *jobSurvey) processes() []uint32 {
+	if s.pids == nil {
+		var err error
+		s.pids, err = procjobs.Processes()
+		s.failed = err != nil
+	}
+	return s.pids
 }
 
 // sighting is what a survey has seen of a stopped job.
@@ -86,17 +95,15 @@ func (s *jobSurvey) recheck(stop loss.Stop, last sighting) sighting {
 
 // look searches for a job, and for all of its processes if all is set.
 func (s *jobSurvey) look(stop loss.Stop, all bool) sighting {
+	if stop.State == loss.Ended {
+		return sighting{state: loss.Ended}
+	}
 	// Nothing shows the end of these jobs, so they stay stopped until the loss is cleared.
 	if kind := stop.JobKind(); s.host == nil || kind == loss.HiddenCallers || kind == loss.RunningProcesses {
 		return sighting{state: loss.Running}
 	}
-	if s.pids == nil {
-		var err error
-		s.pids, err = procjobs.Processes()
-		s.failed = err != nil
-	}
 	seen := sighting{state: loss.Ended}
-	for _, pid := range s.pids {
+	for _, pid := range s.processes() {
 		p := s.process(pid)
 		if p == nil {
 			continue

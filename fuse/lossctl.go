@@ -28,6 +28,9 @@ type lossControl struct {
 	survey *jobSurvey
 	asker  loss.Writer
 	reach  reach
+	// inherited are the stops that have passed to the caller for the volume of its directory.
+	inherited []loss.Stop
+	volume    cfs.VolumeID
 }
 
 // controlLosses serves mountctl.LossesCommand.
@@ -42,9 +45,12 @@ func controlLosses(r *request, uid uint32, arg, out []byte) error {
 	case mountctl.ListStoppedJobs:
 		page.Jobs = c.jobs()
 	case mountctl.ListLostFiles:
-		page.Files, page.Omitted = c.files()
+		page.Files, page.Omitted = c.files(int(q.Skip))
 	case mountctl.ClearJob:
 		c.reach = reachJob
+		if c.asker.Role != loss.Contained { // A new container is all that is left of the job.
+			c.inherited = nil
+		}
 		page.Cleared = c.clear()
 	case mountctl.ClearLosses:
 		page.Cleared = c.clear()
@@ -63,10 +69,7 @@ func newLossControl(r *request, uid uint32) *lossControl {
 		}
 	}
 	// The cache may be from before the caller joined its job.
-	c.asker = r.fs.jobs.lookUp(r.pid, r.start).writer(&r.fs.jobs)
-	if uid != unknownID {
-		c.asker.User = cfs.UserOf(uid)
-	}
+	c.asker = r.fs.jobs.lookUp(r.pid, r.start).writer(&r.fs.jobs, cfs.UserOf(uid))
 	switch {
 	case status.InContainer || uid == unknownID:
 		c.reach = reachJob
@@ -75,7 +78,26 @@ func newLossControl(r *request, uid uint32) *lossControl {
 	default:
 		c.reach = reachUser
 	}
+	if r.fs.ledger.HasUnseen() {
+		c.findInherited()
+	}
 	return c
+}
+
+func (c *lossControl) findInherited() {
+	ledger, heir := c.r.fs.ledger, c.asker
+	heir.User = c.r.caller().User()
+	// This passes on the stop of a job that has only just ended.
+	_ = ledger.CheckHeir(c.r.caller())
+	var err error
+	if c.volume, err = c.r.caller().Volume(); err != nil {
+		return
+	}
+	for _, stop := range ledger.Stops(cfs.AnyUser) {
+		if stop.IsLimitedTo(heir, c.volume) {
+			c.inherited = append(c.inherited, stop)
+		}
+	}
 }
 
 // owns reports whether the losses of a writer are within the caller's reach.
@@ -86,12 +108,13 @@ func (c *lossControl) owns(w loss.Writer) bool {
 	case kind == loss.RunningProcesses:
 		// If the mount knows neither users nor processes, it cannot recognize root either.
 		return c.asker == loss.Writer{}
-	case c.reach == reachUser && w.User == c.asker.User:
+	case c.reach == reachUser && slices.Contains(w.Users(), c.asker.User):
 		return true
 	case kind == loss.WholeGroup:
 		return w.InSameGroup(c.asker)
 	}
-	return w.User == c.asker.User && w.InSameGroup(c.asker)
+	isSame := func(a, b loss.Writer) bool { return a.User == b.User && a.InSameGroup(b) }
+	return isSame(w, c.asker) || isSame(w.Job(), c.asker.Job())
 }
 
 // ownsByProcess returns the stopped jobs whose user the mount does not know, and in which all
@@ -111,13 +134,22 @@ func (c *lossControl) ownsByProcess() (owned []loss.Writer) {
 	return owned
 }
 
-// ownership returns owns, extended by ownsByProcess. The result does not read /proc.
+// ownership returns owns, extended by ownsByProcess and the inherited stops. The result does not
+// read /proc.
 func (c *lossControl) ownership() func(loss.Writer) bool {
 	owned := c.ownsByProcess()
-	return func(w loss.Writer) bool { return c.owns(w) || slices.Contains(owned, w) }
+	for _, stop := range c.inherited {
+		// The losses in other volumes may be another tenant's.
+		if stop.IsOnlyForVolumes() && len(stop.Volumes) == 1 {
+			owned = append(owned, stop.Writer)
+		}
+	}
+	return func(w loss.Writer) bool {
+		return c.owns(w) || slices.Contains(owned, w) || slices.Contains(owned, w.Job())
+	}
 }
 
-// jobs lists the stopped jobs that are running.
+// jobs lists the stopped jobs that are running, and the stops that have passed to their users.
 func (c *lossControl) jobs() (jobs []mountctl.StoppedJob) {
 	owns, user := c.ownership(), c.asker.User
 	if c.reach == reachAll {
@@ -125,14 +157,18 @@ func (c *lossControl) jobs() (jobs []mountctl.StoppedJob) {
 	}
 	for _, stop := range c.r.fs.ledger.Stops(user) {
 		// The stop of an unknown writer concerns everybody.
-		if !owns(stop.Writer) && stop.JobKind() != loss.RunningProcesses {
+		isInherited := slices.ContainsFunc(c.inherited, func(s loss.Stop) bool { return s.Writer == stop.Writer })
+		if !owns(stop.Writer) && !isInherited && stop.JobKind() != loss.RunningProcesses {
 			continue
 		}
 		seen := c.survey.look(stop, true)
-		if seen.state != loss.Running {
+		stop.State = seen.state
+		if !stop.IsInForce() {
 			continue
 		}
 		job := mountctl.StoppedJob{Kind: stop.JobKind(), Name: loss.Path(c.survey.name(stop, seen)), User: stop.User, Since: loss.TimeOf(stop.Ticks), Processes: len(seen.members)}
+		job.PassedOn = stop.IsPassedOn()
+		job.OnlyVolumes = job.PassedOn && stop.IsOnlyForVolumes()
 		for _, p := range seen.members[:min(len(seen.members), mountctl.MaxListedPIDs)] {
 			job.PIDs = append(job.PIDs, p.pid)
 		}
@@ -141,34 +177,64 @@ func (c *lossControl) jobs() (jobs []mountctl.StoppedJob) {
 	return jobs
 }
 
-// files lists the lost changes, and reports whether there are more than the mount remembers.
-func (c *lossControl) files() (files []mountctl.LostFile, omitted bool) {
+// files lists the lost changes, and reports whether there are more than the mount remembers. The
+// reply starts after skip of them.
+func (c *lossControl) files(skip int) (files []mountctl.LostFile, omitted bool) {
 	fs, owns := c.r.fs, c.ownership()
-	c.forgetRemoved(owns)
+	if skip == 0 { // A later page would shift the list.
+		c.forgetRemoved(owns)
+	}
 	notes, omitted := fs.ledger.Notes()
+	notes = slices.DeleteFunc(notes, func(n loss.Note) bool { return !slices.ContainsFunc(n.Writers, owns) })
+	notes = c.addIncomplete(notes, owns, skip)
 	root := "/"
 	if len(notes) > 0 && fs.pathOf != nil {
 		root = fs.pathOf(c.r, cmp.Or(fs.root, cfs.RootIno))
 	}
 	for _, n := range notes {
-		if slices.ContainsFunc(n.Writers, owns) {
-			_, incomplete := fs.ledger.Incomplete(n.Ino)
-			files = append(files, mountctl.LostFile{
-				Path: loss.Path(pathBelow(root, string(n.Path))), Copy: n.Copy,
-				Refused: fs.ledger.CheckFile(n.Ino) != nil, Incomplete: incomplete, OnlyIfMapped: n.OnlyIfMapped,
-			})
-		}
+		_, incomplete := fs.ledger.Incomplete(n.Ino)
+		files = append(files, mountctl.LostFile{
+			Path: loss.Path(pathBelow(root, string(n.Path))), Copy: n.Copy,
+			Refused: fs.ledger.CheckFile(n.Ino) != nil, Incomplete: incomplete, OnlyIfMapped: n.OnlyIfMapped,
+		})
 	}
 	return files, omitted && len(files) > 0
+}
+
+// addIncomplete adds the unreadable files that have no note. Only those that a reply can hold after
+// skip get a path, because each takes requests.
+func (c *lossControl) addIncomplete(notes []loss.Note, owns func(loss.Writer) bool, skip int) []loss.Note {
+	fs, noted := c.r.fs, map[cfs.Ino]bool{}
+	for _, n := range notes {
+		noted[n.Ino] = true
+	}
+	for _, i := range fs.ledger.IncompleteFiles(owns) {
+		if noted[i] {
+			continue
+		}
+		n := loss.Note{Ino: i}
+		if at := len(notes) - skip; at >= 0 && at < mountctl.MaxPageItems && fs.pathOf != nil {
+			n.Path = loss.Path(fs.pathOf(c.r, i))
+		}
+		notes = append(notes, n)
+	}
+	return notes
 }
 
 // forgetRemoved ends the losses of the caller's listed files that have been removed or rewritten.
 func (c *lossControl) forgetRemoved(owns func(loss.Writer) bool) {
 	g := c.r.fs.guard
 	notes, _ := g.b.ledger.Notes()
+	files := g.b.ledger.IncompleteFiles(owns)
 	for _, n := range notes {
-		if slices.ContainsFunc(n.Writers, owns) && g.b.ledger.CheckFile(n.Ino) != nil && !g.forgetIfRemoved(c.r, n.Ino) {
-			_ = g.checkIncomplete(c.r, n.Ino) // It is called for its effect on a rewritten file.
+		if slices.ContainsFunc(n.Writers, owns) && g.b.ledger.CheckFile(n.Ino) != nil {
+			files = append(files, n.Ino)
+		}
+	}
+	slices.Sort(files)
+	for _, i := range slices.Compact(files) {
+		if !g.forgetIfRemoved(c.r, i) {
+			_ = g.checkIncomplete(c.r, i) // It is called for its effect on a rewritten file.
 		}
 	}
 }
@@ -184,6 +250,10 @@ func (c *lossControl) clear() (cleared mountctl.Cleared) {
 		user = cfs.AnyUser
 	}
 	cleared.Files = fs.ledger.Clear(user, owns)
+	for _, stop := range c.inherited {
+		fs.ledger.FreeVolume(stop, c.volume)
+	}
+	c.inherited = nil
 	cleared.Jobs = max(0, cleared.Jobs-len(c.jobs()))
 	fs.metrics.stopped.Set(float64(fs.ledger.StoppedJobs()))
 	if cleared != (mountctl.Cleared{}) {

@@ -3,10 +3,13 @@ package fuse
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
@@ -35,6 +38,8 @@ type lossGuard struct {
 	b         backend // without the guard
 	caches    *caches
 	unlocking *unlocking
+	// awaitClosed is passthrough.Manager.AwaitClosed.
+	awaitClosed func(context.Context) error
 	// unknownPast is set if an earlier daemon may have lost changes that it did not record.
 	unknownPast bool
 
@@ -46,6 +51,7 @@ type lossGuard struct {
 // guardLosses puts a lossGuard in front of the backend.
 func (fs *fileSystem) guardLosses() {
 	g := &lossGuard{b: fs.backend, caches: fs.caches, unlocking: &fs.unlocking, holders: map[*openFile]struct{}{}}
+	g.awaitClosed = func(ctx context.Context) error { return fs.pass.AwaitClosed(ctx) }
 	fs.guard = g
 	fs.namespace, fs.xattrs = guardedNames{fs.namespace, g}, guardedXattrs{fs.xattrs, g}
 	fs.inodes, fs.tmpfiles = guardedInodes{fs.inodes, g}, guardedTmpfiles{fs.tmpfiles, g}
@@ -85,6 +91,11 @@ func (g *lossGuard) fencing(u cfs.User, i cfs.Ino) (holders []*openFile) {
 // checkChange fails a change if the caller's job is stopped. It also does while a descriptor is
 // open whose lock another client may have taken, if that lock concerns the caller or the inode i.
 func (g *lossGuard) checkChange(ctx context.Context, i cfs.Ino) error {
+	if i == 0 { // The upload of a closed file may still fail, and stop the caller.
+		if err := g.awaitClosed(ctx); err != nil {
+			return err
+		}
+	}
 	caller := loss.CallerOf(ctx)
 	if err := g.b.ledger.Check(caller); err != nil || !g.fenced.Load() {
 		return err
@@ -211,15 +222,28 @@ func (g *lossGuard) checkWrite(ctx context.Context, h *openFile) error {
 	return g.checkIncomplete(ctx, h.ino)
 }
 
-// pagesRefused saves dirty pages that could not be written back, and records their loss. h is the
-// handle that the kernel has named, or nil if that is unknown.
-func (g *lossGuard) pagesRefused(i cfs.Ino, h *openFile, data []byte, off uint64, cause error) {
-	in := loss.Incident{Kind: loss.Data, Inodes: []cfs.Ino{i}, Cause: cause}
-	if h != nil {
-		in.Writers = []loss.Writer{h.opener}
+// noteFailure is called for a failed request. If the error is one that a loss causes, and the
+// caller gets it, the caller's job no longer passes its stop on.
+func (g *lossGuard) noteFailure(r *request, err error, errno syscall.Errno) {
+	reportsWriteBack := r.op == opWrite || r.op == opFlush || r.op == opFsync
+	switch {
+	case r.caller().isOnBehalfOfNobody(), errno != syscall.EIO && !reportsWriteBack:
+	case errors.Is(err, errPagesDropped) && r.op == opFlush:
+		// Libraries close the descriptor of a mapping in a destructor, which cannot report an error.
+	case r.op == opFlush:
+		// exec(2) closes descriptors too, and the search for the caller's origin would wait for it.
+		if r.pid == 0 || !r.fs.threads.Exiting(r.pid) {
+			g.b.ledger.NoteFailure(loss.Process{Of: r.caller().Writer()})
+		}
+	case r.pid == 0 || !r.fs.threads.Dying(r.pid):
+		g.b.ledger.NoteFailure(r.caller())
 	}
-	g.b.ledger.Record(in)
-	if g.b.saveRefused != nil {
-		g.b.saveRefused(i, data, off, cause)
+}
+
+// Refused implements kernel.RefusalObserver.
+func (fs *fileSystem) Refused(h *gofuse.InHeader) {
+	if !fs.foreignProc && !fs.threads.Dying(h.Pid) {
+		r := &request{fs: fs, pid: h.Pid, cred: cred(h), start: time.Now()}
+		fs.ledger.NoteFailure(r.caller())
 	}
 }

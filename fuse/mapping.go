@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"errors"
+	"fmt"
 	"math"
 	"syscall"
 
@@ -94,4 +95,22 @@ func (fs *fileSystem) warnOfSharedMapping(ino cfs.Ino) {
 				"updates can be lost unless all writers lock the file", "ino", uint64(ino))
 		}
 	})
+}
+
+// errPagesDropped is part of the error with which pages of a mapping were lost.
+var errPagesDropped = errors.New("stores through a mapping could not be written back")
+
+// dropPages gives up the part of a write-back that the client has not taken, if there is one. The
+// kernel does not send it again.
+func (fs *fileSystem) dropPages(r *request, fh uint64, data []byte, off uint64, cause error) {
+	if len(data) == 0 {
+		return
+	}
+	if r.Err() != nil { // The handles must not report that as EINTR.
+		cause = cfs.Errorf("write back", cfs.IO, "the cluster did not answer in time")
+	}
+	if h, ok := fs.files.get(fh); ok && h.isLost() {
+		defer fs.writingFor(r.node, h.opener)()
+	}
+	fs.saveRefused(r.node, data, off, fmt.Errorf("%w: %w", errPagesDropped, cause))
 }

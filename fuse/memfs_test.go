@@ -52,6 +52,7 @@ type memNode struct {
 	holders int
 	writes  uint64    // changes of the content
 	lost    time.Time // when a write to it or a change of its names last was
+	saved   []byte    // its recovery file
 	sealed  bool      // made without a name, and to stay so
 }
 
@@ -62,7 +63,7 @@ func newMemFS() *memFS {
 }
 
 func (m *memFS) backend() backend {
-	return backend{ledger: loss.NewLedger(loss.StopJobs), namespace: m, inodes: m, syncer: m, leases: m, pageRights: m, xattrs: m, copier: m, tmpfiles: m, locker: &m.locks, cpus: m.cpus, payloadBytes: m.payload, passTuning: m.tuning, withheld: m.without}
+	return backend{ledger: loss.NewLedger(loss.StopJobs), saveRefused: m.saveRefused, namespace: m, inodes: m, syncer: m, leases: m, pageRights: m, xattrs: m, copier: m, tmpfiles: m, locker: &m.locks, cpus: m.cpus, payloadBytes: m.payload, passTuning: m.tuning, withheld: m.without}
 }
 
 // enter counts a call, runs the hook and takes the lock.
@@ -819,3 +820,14 @@ func (*memFS) HasQuota(context.Context, cfs.Ino) bool { return false }
 func (m *memFS) CachesPages(ino cfs.Ino) bool { return !m.Shared(ino) }
 
 func (m *memFS) LeasedPages(cfs.Ino) bool { return false }
+
+// saveRefused keeps the data that the front end has given up.
+func (m *memFS) saveRefused(ino cfs.Ino, data []byte, off uint64, _ error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if n := m.nodes[ino]; n != nil {
+		n.lost = time.Now()
+		n.saved = append(n.saved, make([]byte, max(0, int(off)+len(data)-len(n.saved)))...)
+		copy(n.saved[off:], data)
+	}
+}

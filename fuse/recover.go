@@ -78,7 +78,10 @@ func (s *Server) inheritLosses(cfg Config) error {
 	ctx, cancel := context.WithTimeout(context.Background(), inheritTimeout)
 	defer cancel()
 	for _, logged := range logs {
-		lost, err := logged.Inherit(ctx, cfg.Client, func() { s.endSession(ctx, logged.Session) })
+		lost, err := logged.Inherit(ctx, cfg.Client, handover.Predecessor{
+			EndSession: func() { s.endSession(ctx, logged.Session) },
+			IsUnmapped: newMappingSurvey(s.fs, logged.Device()).rulesOut,
+		})
 		if err != nil {
 			return cfs.Errorf("", cfs.KindOf(err), "find out what the mount's previous daemon has lost: %w", err)
 		}
@@ -95,6 +98,7 @@ func (s *Server) endSession(ctx context.Context, id cfs.SessionID) {
 
 // populateLog records the mount's current state in a new log.
 func (s *Server) populateLog(l *handover.Log) {
+	l.SetDevice(s.dev)
 	s.fs.ledger.SetJournal(l)
 	if s.fs.guard.unknownPast {
 		l.MarkUnknownPast()
@@ -153,7 +157,8 @@ func Recover(ctx context.Context, cfg Config, dev string, fd int) (*Server, erro
 		return nil, err
 	}
 	// The old session's leases cover the kernel's caches until they expire.
-	cachesExpire := time.Now().Add(kernelcache.MaxAttrTTL)
+	began := time.Now()
+	cachesExpire := began.Add(kernelcache.MaxAttrTTL)
 	r, err := logged.Recover(ctx, handover.Successor{Client: cfg.Client, Cache: cfg.Cache, EndSession: func() {
 		time.Sleep(time.Until(cachesExpire))
 		s.endSession(ctx, logged.Session)
@@ -173,6 +178,7 @@ func Recover(ctx context.Context, cfg Config, dev string, fd int) (*Server, erro
 	s.openTrail(cfg)
 	// The old daemon's log is there too. This daemon has read it already, and only replaces it.
 	_, _ = s.trail.Abandoned(s.fs.threads.Dying)
+	s.fs.waits.noteRecovery(began, d.IsQueued)
 	s.continueWith(cfg, d, r.Mount, r.History)
 	return s, nil
 }

@@ -26,17 +26,18 @@ import (
 
 const lossesHelp = `Lists the changes that a mount has lost in an outage or a crash, their recovery copies, and the jobs
 that it has stopped. A stopped job gets EIO for every change on that mount, until it ends or
-"cfs losses clear" frees it.
+"cfs losses clear" frees it. If it ends before any of its calls has failed, its user is stopped instead.
 
 MOUNT is any directory in a mount. The default is every mount on this machine. Root sees all losses,
 a user sees their own, and a process in a container sees those of that container.`
 
 const clearHelp = `Frees your stopped jobs, from any login, and lets their lost files be synced, renamed and linked again.
-Root frees all jobs, and a process in a container frees that container.
+Root frees all jobs. A process in a container frees that container, and the volume of MOUNT from the
+stop that an earlier container has left.
 
 This brings no data back. First check the files that "cfs losses" lists, because a freed job can
 publish them or remove its inputs. A file that lost data before any was synced stays unreadable
-until you empty or remove it.
+until you empty or remove it, and the command names it.
 
 MOUNT is any directory in a mount. The default is every mount on this machine. The exit status is 0
 if nothing was stopped, too.`
@@ -57,8 +58,11 @@ type stoppedJob struct {
 	Since     time.Time `json:"since"`
 	Processes int       `json:"processes"`
 	PIDs      []uint32  `json:"pids"` // the first few
+	// PassedOn is set if the job has ended, and its user is stopped instead.
+	PassedOn bool `json:"passed_on"`
 
 	description string
+	onlyVolumes bool
 }
 
 type lostFile struct {
@@ -74,6 +78,8 @@ type clearedLosses struct {
 	Mount      string `json:"mount"`
 	FreedJobs  int    `json:"freed_jobs"`
 	FreedFiles int    `json:"freed_files"`
+	// Unreadable are the files that stay refused until they are emptied or removed.
+	Unreadable []string `json:"unreadable_files"`
 }
 
 // jobKinds has the name of each kind in JSON, and the words for a job without a name.
@@ -103,8 +109,7 @@ func newLossesCmd() *cobra.Command {
 				action = mountctl.ClearJob
 			}
 			return onLossMounts(cli.NewOutput(cmd, asJSON), args, func(dir *os.File, m mountinfo.Mount) (clearedLosses, error) {
-				page, err := mountctl.Losses(dir, action)
-				return clearedLosses{m.Point, page.Cleared.Jobs, page.Cleared.Files}, err
+				return clearLosses(dir, m, action)
 			}, clearedLosses.print)
 		},
 	}
@@ -181,15 +186,17 @@ func onLossMount[T any](name string, do func(*os.File, mountinfo.Mount) (T, erro
 	return result, nil
 }
 
-// writableMounts returns a mount point of each ClaudeFS daemon whose mount can be changed.
+// writableMounts returns the mount points of ClaudeFS that can be changed, apart from those that
+// show a part of another.
 func writableMounts() (points []string, err error) {
 	mounts, err := mountinfo.Read()
 	// A bind mount of a part comes after the mount of the whole, and shows fewer paths.
 	slices.SortStableFunc(mounts, func(a, b mountinfo.Mount) int { return cmp.Compare(len(a.Root), len(b.Root)) })
-	seen := map[string]bool{}
+	roots := map[string][]string{}
 	for _, m := range mounts {
-		if m.IsClaudeFS() && !m.ReadOnly && !seen[m.Dev] {
-			seen[m.Dev] = true
+		contains := func(root string) bool { return strings.HasPrefix(m.Root+"/", strings.TrimSuffix(root, "/")+"/") }
+		if m.IsClaudeFS() && !m.ReadOnly && !slices.ContainsFunc(roots[m.Dev], contains) {
+			roots[m.Dev] = append(roots[m.Dev], m.Root)
 			points = append(points, m.Point)
 		}
 	}
@@ -205,7 +212,10 @@ func listLosses(dir *os.File, m mountinfo.Mount) (mountLosses, error) {
 	l := mountLosses{Mount: m.Point, StoppedJobs: []stoppedJob{}, LostFiles: []lostFile{}, MoreInLog: files.Omitted}
 	for _, j := range jobs.Jobs {
 		kind := jobKinds[j.Kind]
-		job := stoppedJob{string(j.Name), kind.name, nil, j.Since.UTC().Truncate(time.Second), j.Processes, append([]uint32{}, j.PIDs...), kind.unnamed}
+		job := stoppedJob{
+			Job: string(j.Name), Kind: kind.name, Since: j.Since.UTC().Truncate(time.Second), Processes: j.Processes,
+			PIDs: append([]uint32{}, j.PIDs...), PassedOn: j.PassedOn, description: kind.unnamed, onlyVolumes: j.OnlyVolumes,
+		}
 		if j.Name != "" {
 			job.description = printable.Quote(job.Job)
 		}
@@ -218,6 +228,22 @@ func listLosses(dir *os.File, m mountinfo.Mount) (mountLosses, error) {
 		l.LostFiles = append(l.LostFiles, lostFile{localPath(m, string(f.Path)), string(f.Copy), f.Refused, f.Incomplete, f.OnlyIfMapped})
 	}
 	return l, err
+}
+
+func clearLosses(dir *os.File, m mountinfo.Mount, action mountctl.LossAction) (clearedLosses, error) {
+	// The list comes first, because a container's right to it ends with the stop that it clears.
+	files, err := mountctl.Losses(dir, mountctl.ListLostFiles)
+	if err != nil {
+		return clearedLosses{}, err
+	}
+	page, err := mountctl.Losses(dir, action)
+	c := clearedLosses{Mount: m.Point, FreedJobs: page.Cleared.Jobs, FreedFiles: page.Cleared.Files, Unreadable: []string{}}
+	for _, f := range files.Files {
+		if f.Incomplete {
+			c.Unreadable = append(c.Unreadable, localPath(m, string(f.Path)))
+		}
+	}
+	return c, err
 }
 
 // localPath turns a path that starts at a daemon's root into one on this machine. If a mount does
@@ -247,6 +273,12 @@ func (l mountLosses) print(w io.Writer) error {
 		if more := j.Processes - len(j.PIDs); more > 0 {
 			line += fmt.Sprintf(" and %d more", more)
 		}
+		switch {
+		case j.onlyVolumes:
+			line += ": it has ended without an error, so its user is stopped in the volumes that lost changes"
+		case j.PassedOn:
+			line += ": it has ended without an error, so its user is stopped"
+		}
 		lines = append(lines, line)
 	}
 	for _, f := range l.LostFiles {
@@ -273,5 +305,12 @@ func (l mountLosses) print(w io.Writer) error {
 }
 
 func (c clearedLosses) print(w io.Writer) error {
-	return cli.PrintLines(w, fmt.Sprintf("%s: freed %s and %s.", printable.Quote(c.Mount), units.Count(uint64(c.FreedJobs), "job"), units.Count(uint64(c.FreedFiles), "file")))
+	lines := []string{fmt.Sprintf("%s: freed %s and %s.", printable.Quote(c.Mount), units.Count(uint64(c.FreedJobs), "job"), units.Count(uint64(c.FreedFiles), "file"))}
+	for _, path := range c.Unreadable {
+		lines = append(lines, "  unreadable  "+printable.Quote(path))
+	}
+	if len(c.Unreadable) > 0 {
+		lines = append(lines, "Those files lost data before any was synced. Remove them, or write them again from the start.")
+	}
+	return cli.PrintLines(w, lines...)
 }

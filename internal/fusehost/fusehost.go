@@ -38,6 +38,17 @@ type Jobs interface {
 	IsKernelThread(tid uint32) bool
 	// Ancestor finds the thread's origin with regard to a loss at the given loss.Ticks.
 	Ancestor(tid uint32, ticks uint64) Ancestor
+	// Lineage finds the shell that has run the thread as another user, if there is one.
+	Lineage(tid uint32) Lineage
+}
+
+// Lineage is what a thread's process and its parents say of its job.
+type Lineage struct {
+	Role loss.Role
+	// Shell is the process that stands for the thread's loss.Shell, or 0. ShellUID is its user.
+	Shell, ShellUID uint32
+	// Session is that of the shell, or else the thread's own.
+	Session uint32
 }
 
 // Ancestor is the process that stands for a thread's loss.Origin.

@@ -8,36 +8,11 @@ import (
 	"github.com/claudefs/claudefs/internal/boottime"
 )
 
-// Writer is the user and the control group of a process. The zero value is an unknown writer.
-// Later releases decode it from JSON, so its field names are fixed.
-type Writer struct {
-	User cfs.User
-	// Group is a hash of the control group's path. It is 0 if the process is not visible.
-	Group uint32 `json:",omitzero"`
-	// Instance is 0 if it is unknown, as for the writers of releases up to 0.5.0.
-	Instance Instance `json:",omitzero"`
-}
-
-// Instance tells a control group from earlier and later ones with the same path. In a batch job it
-// is that of the job's own group, which contains the groups of all steps. Logs store the values.
-type Instance uint64
-
-// BatchJob is the bit of an Instance that is set in a batch job.
-const BatchJob Instance = 1 << 63
-
-// InSameGroup reports whether two writers are in one batch job, or else in one instance of a
-// control group.
-func (w Writer) InSameGroup(other Writer) bool {
-	// Instances come first, because a daemon in another cgroup namespace sees other paths.
-	if w.Instance != 0 && other.Instance != 0 {
-		return w.Instance == other.Instance
-	}
-	return w.Group == other.Group
-}
-
 // Origin is where a process comes from, with regard to a loss.
 type Origin struct {
 	Writer
+	// Session is that of the process, or of its shell if it is a step.
+	Session uint32
 	// Adopted is set if the line of ancestors is broken, because a parent has exited. Writer is then
 	// the best guess.
 	Adopted bool
@@ -64,6 +39,14 @@ type Caller interface {
 	// Exempt reports whether the call goes on even in a stopped job, as a write through an open
 	// descriptor does.
 	Exempt() bool
+}
+
+// Changer is a Caller that also describes its change.
+type Changer interface {
+	// Volume returns the volume that it changes. It may ask the cluster.
+	Volume() (cfs.VolumeID, error)
+	// WaitingSince returns when the system call of a change of names began, or else the zero time.
+	WaitingSince() time.Time
 }
 
 // CallerKey is the context key of a Caller.
@@ -95,7 +78,7 @@ func (p Process) User() cfs.User { return p.Of.User }
 func (p Process) Writer() Writer { return p.Of }
 
 // Origin implements Caller.
-func (p Process) Origin(uint64) Origin { return Origin{Writer: p.Of} }
+func (p Process) Origin(uint64) Origin { return Origin{Writer: p.Of, Session: p.Of.Shell.Session} }
 
 // Exempt implements Caller.
 func (p Process) Exempt() bool { return false }

@@ -2,7 +2,8 @@
 // it was cut off or its process has crashed.
 //
 // There is one rule: a job that has lost a change can change nothing more, until it ends or the
-// loss is cleared. The [Ledger] has those stops, and the files that have lost data.
+// loss is cleared. If it ends before any of its calls has failed, the stop passes to its user. The
+// [Ledger] has those stops, and the files that have lost data.
 //
 //	ledger.Record(loss.Incident{Kind: loss.Data, Inodes: file, Writers: writers, Cause: cause})
 //	err := ledger.Check(loss.CallerOf(ctx))
@@ -12,6 +13,9 @@
 // # Terms
 //
 // A [Writer] is the user and the control group of a process that has changed a file.
+//
+// A step is a process that another user's shell has run, as with sudo. It belongs to that shell's
+// job.
 //
 // A [Stop] is a Writer and the time of its loss. Its [JobKind] says which processes belong to it.
 //

@@ -55,7 +55,7 @@ func (l *Ledger) Files(u cfs.User) (files []cfs.Ino) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	mayBeUsers := func(w Writer) bool { return w.User.MayBe(u) }
+	mayBeUsers := func(w Writer) bool { return w.worksFor(u) }
 	for _, r := range l.table.all() {
 		if r.Scope == ScopeFile && slices.ContainsFunc(l.writersLocked(cfs.Ino(r.ID)), mayBeUsers) {
 			files = append(files, cfs.Ino(r.ID))
@@ -131,4 +131,17 @@ func (l *Ledger) settle(inodes ...cfs.Ino) {
 			l.OnSettled(i)
 		}
 	}
+}
+
+// IncompleteFiles returns the files for which Incomplete holds, of the writers that match. owns is
+// called with the ledger locked.
+func (l *Ledger) IncompleteFiles(owns func(Writer) bool) (files []cfs.Ino) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, r := range l.table.all() {
+		if r.Incomplete && slices.ContainsFunc(l.writersLocked(cfs.Ino(r.ID)), owns) {
+			files = append(files, cfs.Ino(r.ID))
+		}
+	}
+	return files
 }

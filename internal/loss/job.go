@@ -11,7 +11,7 @@ type JobKind uint8
 
 const (
 	// UserJob is the user's processes in the writer's control group at the time of the loss, with
-	// their descendants.
+	// their steps and descendants.
 	UserJob JobKind = iota
 	// WholeGroup is every process in the writer's batch job, or in its control group if the mount
 	// does not know users. Later processes belong to it too.
@@ -49,7 +49,7 @@ const (
 	// Dormant is a job whose control group has only other users' processes. One of those may still
 	// act as the job's user, as a process of Samba does, so the stop stays. It is not reported.
 	Dormant
-	// Ended is a job that can get no process any more. Its stop is removed.
+	// Ended is a job that can get no process any more. Its stop is removed, unless it is passed on.
 	Ended
 )
 
@@ -60,6 +60,10 @@ type Stop struct {
 	State JobState
 	// RefusedAt is when it last failed a call, or zero.
 	RefusedAt time.Time
+	// Unseen is set until a call of the job has failed, if the stop can pass to its user.
+	Unseen bool
+	// Volumes are those that have lost its changes, while it is Unseen.
+	Volumes []cfs.VolumeID
 }
 
 // Includes reports whether a caller belongs to the job.
@@ -67,6 +71,8 @@ func (s Stop) Includes(c Caller) bool {
 	caller := c.Writer()
 	isHidden := caller.Group == 0
 	switch kind := s.JobKind(); {
+	case s.State == Ended:
+		return false
 	case kind == HiddenCallers:
 		return isHidden && s.User.MayBe(caller.User)
 	case isHidden:
@@ -77,26 +83,39 @@ func (s Stop) Includes(c Caller) bool {
 	case kind == RunningProcesses:
 		// Every service and daemon is adopted, so a guess would stop all later ones.
 		origin := c.Origin(s.Ticks)
-		return !origin.Adopted && passesOn(origin.Writer, caller)
+		return !origin.Adopted && reachesDescendant(origin.Job(), caller)
 	case s.State == Dormant:
 		// No process was left whose orphan the caller could be. The first test also spares all other
 		// callers the search for their ancestors.
-		return s.is(caller) && s.isOriginOf(c.Origin(s.Ticks))
+		if !s.is(caller) {
+			return false
+		}
+		origin := c.Origin(s.Ticks)
+		return !origin.Adopted && s.is(origin.Writer) && s.includesLine(origin, caller)
 	}
-	origin := c.Origin(s.Ticks)
-	return s.is(origin.Writer) && passesOn(origin.Writer, caller)
+	return s.includesLine(c.Origin(s.Ticks), caller)
 }
 
-func (s Stop) is(w Writer) bool { return s.User.MayBe(w.User) && s.InSameGroup(w) }
-
-func (s Stop) isOriginOf(o Origin) bool { return !o.Adopted && s.is(o.Writer) }
-
-// passesOn reports whether a process passes its stop on to a descendant. Root's processes start the
-// logins, services and containers of others, so those pass it on only within root and their group.
-func passesOn(origin, descendant Writer) bool {
-	root := cfs.UserOf(0)
-	if !origin.User.MayBe(root) {
+// includesLine reports whether a caller with an origin belongs to a UserJob.
+func (s Stop) includesLine(origin Origin, caller Writer) bool {
+	// A daemon shares its group with the jobs that it starts, unless something moves those.
+	if origin.Role == Starter && s.Role != Starter {
+		return false
+	}
+	isWriters := s.is(origin.Writer) || s.is(origin.Job())
+	if isWriters && reachesDescendant(s.Writer, caller) {
 		return true
 	}
-	return descendant.User.MayBe(root) && origin.InSameGroup(descendant)
+	shell := s.Job()
+	// Root's other sessions in the group are other jobs, or the daemon that has started this one.
+	isOtherSession := shell.User == rootUser && origin.Session != s.Shell.Session
+	return s.IsStep() && shell.is(origin.Job()) && !isOtherSession && reachesDescendant(shell, caller)
+}
+
+// reachesDescendant reports whether the stop of a job applies to a descendant of its processes.
+// Root's processes start the logins, services and containers of others, so root's stop applies only
+// to root's own processes and steps in its group.
+func reachesDescendant(job, descendant Writer) bool {
+	own := descendant.Job()
+	return !job.User.MayBe(rootUser) || own.User.MayBe(rootUser) && job.InSameGroup(own)
 }

@@ -17,8 +17,8 @@ type Ledger struct {
 	OnSettled func(cfs.Ino)
 
 	// These change under mu. They let every call skip the mutex while nothing is lost.
-	serial    atomic.Uint64 // of the newest entry
-	stopCount atomic.Int64
+	serial                 atomic.Uint64 // of the newest entry
+	stopCount, unseenCount atomic.Int64
 
 	stopsChanged chan struct{}
 
@@ -26,11 +26,13 @@ type Ledger struct {
 	policy Policy
 	table  table
 	notes  notes
+	closed closedLosses
+	survey func(Stop) JobState // nil if no front end watches the jobs
 }
 
 // NewLedger returns an empty ledger.
 func NewLedger(p Policy) *Ledger {
-	return &Ledger{policy: p, stopsChanged: make(chan struct{}, 1), table: table{journal: noJournal{}, rows: map[subject][]*row{}}}
+	return &Ledger{policy: p, closed: closedLosses{}, stopsChanged: make(chan struct{}, 1), table: table{journal: noJournal{}, rows: map[subject][]*row{}}}
 }
 
 // SetPolicy replaces the policy. It must precede the first loss.
@@ -54,7 +56,14 @@ func (l *Ledger) unlock() {
 }
 
 func (l *Ledger) countStopsLocked() {
-	l.stopCount.Store(int64(len(l.table.rows[subject{scope: ScopeStop}])))
+	stops, unseen := l.table.rows[subject{scope: ScopeStop}], int64(0)
+	for _, r := range stops {
+		if r.Unseen {
+			unseen++
+		}
+	}
+	l.stopCount.Store(int64(len(stops)))
+	l.unseenCount.Store(unseen)
 }
 
 // Version changes with each loss. It is 0 until the first.
@@ -77,7 +86,11 @@ type Incident struct {
 	Inodes []cfs.Ino
 	// Writers is empty if they are unknown.
 	Writers []Writer
-	Cause   error
+	// Volumes are those that it would have changed.
+	Volumes []cfs.VolumeID
+	// Closed is set for data of a file that had been closed, which later changes of names follow.
+	Closed bool
+	Cause  error
 }
 
 // Record adds a loss, and stops the jobs of its writers.
@@ -98,7 +111,12 @@ func (l *Ledger) Record(in Incident) {
 	}
 	for _, w := range in.Writers {
 		if l.policy != StopNobody {
-			l.stopLocked(w, e)
+			stop := e
+			stop.Volumes = in.Volumes
+			l.stopLocked(w, stop)
+		}
+		if in.Closed {
+			l.closed.add(w, e.At, in.Cause)
 		}
 		for _, i := range in.Inodes {
 			if l.policy != StopNobody {

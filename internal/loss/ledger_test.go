@@ -12,13 +12,19 @@ import (
 
 const file, dir cfs.Ino = 10, 11
 
+const lostVolume, otherVolume cfs.VolumeID = 3, 4
+
 var (
 	root, alice, bob = cfs.UserOf(0), cfs.UserOf(1001), cfs.UserOf(1002)
 
-	login     = Writer{alice, 7, 70}
-	nextLogin = Writer{alice, 8, 80}
-	step      = Writer{alice, 9, BatchJob | 90}
+	login     = writerOf(alice, 7, 70)
+	nextLogin = writerOf(alice, 8, 80)
+	step      = writerOf(alice, 9, BatchJob|90)
 )
+
+func writerOf(u cfs.User, group uint32, instance Instance) Writer {
+	return Writer{User: u, Group: group, Instance: instance}
+}
 
 func as(u cfs.User, w Writer) Writer {
 	w.User = u
@@ -34,16 +40,40 @@ type caller struct {
 func (c caller) Origin(uint64) Origin { return c.origin }
 
 func child(parent, w Writer) Caller { return caller{Process{w}, Origin{Writer: parent}} }
-func orphan(w Writer) Caller        { return caller{Process{w}, Origin{w, true}} }
+func orphan(w Writer) Caller        { return caller{Process{w}, Origin{Writer: w, Adopted: true}} }
 
 func lose(l *Ledger, writers ...Writer) {
-	l.Record(Incident{Kind: Data, Inodes: []cfs.Ino{file}, Writers: writers, Cause: cfs.Superseded})
+	l.Record(Incident{Kind: Data, Inodes: []cfs.Ino{file}, Writers: writers, Volumes: []cfs.VolumeID{lostVolume}, Cause: cfs.Superseded})
+}
+
+// loseAndSee is lose for a job that then gets an error.
+func loseAndSee(l *Ledger, w Writer) {
+	lose(l, w)
+	l.NoteFailure(Process{w})
+}
+
+// stepOf returns a process that a shell in a session has run as another user.
+func stepOf(shell Writer, session uint32, u cfs.User) Writer {
+	w := as(u, shell)
+	w.Shell = Shell{shell.User, shell.Group, shell.Instance, session}
+	return w
+}
+
+func inRole(role Role, w Writer) Writer {
+	w.Role = role
+	return w
+}
+
+// inSession returns a process that was running at the loss.
+func inSession(session uint32, w Writer) Caller {
+	return caller{Process{w}, Origin{Writer: w, Session: session}}
 }
 
 func isStopped(l *Ledger, w Writer) bool { return cfs.KindOf(l.Check(Process{w})) == cfs.IO }
 
 func TestWhoBelongsToAStoppedJob(t *testing.T) {
 	server, hidden := as(root, login), Writer{User: alice}
+	sudo, runuser, cron := stepOf(login, 5, root), stepOf(server, 5, alice), inRole(Starter, server)
 	for _, c := range []struct {
 		name    string
 		writer  Writer
@@ -59,10 +89,10 @@ func TestWhoBelongsToAStoppedJob(t *testing.T) {
 		{"another user in its group", login, Running, Process{as(bob, login)}, false},
 		{"another login", login, Running, Process{nextLogin}, false},
 		{"a new SMB connection", login, Running, child(server, login), false},
-		{"a restarted service", login, Running, orphan(Writer{alice, 7, 71}), false},
+		{"a restarted service", login, Running, orphan(writerOf(alice, 7, 71)), false},
 		{"a hidden caller of its user", login, Running, Process{hidden}, false},
-		{"the writer, seen from another namespace", login, Running, Process{Writer{alice, 17, login.Instance}}, true},
-		{"a writer of a released daemon", Writer{alice, 7, 0}, Running, Process{login}, true},
+		{"the writer, seen from another namespace", login, Running, Process{writerOf(alice, 17, login.Instance)}, true},
+		{"a writer of a released daemon", writerOf(alice, 7, 0), Running, Process{login}, true},
 
 		{"a process that acts as the user again", login, Dormant, Process{login}, true},
 		{"a later job's orphan", login, Dormant, orphan(login), false},
@@ -71,9 +101,24 @@ func TestWhoBelongsToAStoppedJob(t *testing.T) {
 		{"a login that root starts", server, Running, child(server, login), false},
 		{"a container that root starts", server, Running, child(server, as(root, nextLogin)), false},
 
-		{"a later step", step, Running, child(server, Writer{alice, 10, step.Instance}), true},
+		{"the shell of a sudo step", sudo, Running, Process{login}, true},
+		{"its next step", sudo, Running, child(login, sudo), true},
+		{"a step that was running", login, Running, Process{sudo}, true},
+		{"root beside a sudo step", sudo, Running, Process{server}, false},
+		{"another user's sudo step", sudo, Running, Process{stepOf(as(bob, login), 6, root)}, false},
+		{"the shell of a step as a third user", stepOf(login, 5, bob), Running, inSession(5, login), true},
+		{"root's script above a step", runuser, Running, inSession(5, server), true},
+		{"its step as another user", runuser, Running, Process{stepOf(server, 5, bob)}, true},
+		{"root's other session", runuser, Running, inSession(6, server), false},
+		{"a step of root's script", server, Running, child(server, runuser), true},
+		{"a sudo step in a login that root starts", server, Running, child(server, sudo), false},
+		{"the daemon that has started root's job", server, Running, Process{cron}, false},
+		{"its next job", server, Running, child(cron, server), false},
+		{"a daemon that has lost its own data", cron, Running, Process{cron}, true},
+
+		{"a later step", step, Running, child(server, writerOf(alice, 10, step.Instance)), true},
 		{"root in the batch job", step, Running, Process{as(root, step)}, true},
-		{"the requeued job", step, Running, Process{Writer{alice, 9, BatchJob | 91}}, false},
+		{"the requeued job", step, Running, Process{writerOf(alice, 9, BatchJob|91)}, false},
 
 		{"the group of an ID-mapped writer", as(cfs.AnyUser, login), Running, child(server, as(cfs.AnyUser, login)), true},
 		{"another ID-mapped group", as(cfs.AnyUser, login), Running, Process{as(cfs.AnyUser, nextLogin)}, false},
@@ -89,7 +134,7 @@ func TestWhoBelongsToAStoppedJob(t *testing.T) {
 		{"a new service, without a writer", Writer{}, Running, orphan(nextLogin), false},
 	} {
 		l := NewLedger(StopJobs)
-		lose(l, c.writer)
+		loseAndSee(l, c.writer)
 		l.SetJobState(l.Stops(cfs.AnyUser)[0], c.state)
 		for attempt := range 3 { // No call uses the error up.
 			if err := l.Check(c.caller); (cfs.KindOf(err) == cfs.IO) != c.stopped {
@@ -112,7 +157,7 @@ func TestPolicyDecidesForUnnamedCallers(t *testing.T) {
 func TestStepsOfABatchJobShareOneStop(t *testing.T) {
 	l := NewLedger(StopJobs)
 	lose(l, step)
-	lose(l, Writer{alice, 10, step.Instance})
+	lose(l, writerOf(alice, 10, step.Instance))
 	if n := l.StoppedJobs(); n != 1 {
 		t.Errorf("%d jobs are stopped", n)
 	}
@@ -121,7 +166,7 @@ func TestStepsOfABatchJobShareOneStop(t *testing.T) {
 func TestOldestDormantStopIsDropped(t *testing.T) {
 	l := NewLedger(StopJobs)
 	for group := range uint32(maxDormant + 1) {
-		lose(l, Writer{alice, 1 + group, Instance(1 + group)})
+		loseAndSee(l, writerOf(alice, 1+group, Instance(1+group)))
 	}
 	all := l.Stops(cfs.AnyUser)
 	for _, s := range all {
@@ -184,7 +229,7 @@ func TestEmptiedFileLeavesItsJobStopped(t *testing.T) {
 
 func TestStaleSightingDoesNotEndANewerStop(t *testing.T) {
 	l := NewLedger(StopJobs)
-	lose(l, login)
+	loseAndSee(l, login)
 	stop := l.Stops(cfs.AnyUser)[0]
 	older := stop
 	older.Ticks--

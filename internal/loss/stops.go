@@ -22,22 +22,25 @@ const (
 	StopJobs
 )
 
-// maxDormant bounds the stops of dormant jobs. The others are bounded by the machine's processes,
-// control groups and users.
+// maxDormant bounds the stops of dormant jobs that have seen their losses. The others are bounded
+// by the machine's processes, control groups and users, because heirs can lose nothing more.
 const maxDormant = 1024
 
 // ErrEarlierProcess is the cause of the losses of a client's predecessor.
 var ErrEarlierProcess = errors.New("the mount's previous daemon has exited")
 
-// Check returns an error if the caller's job is stopped.
+// Check returns an error if the caller's job is stopped, or its change has waited behind lost data.
 func (l *Ledger) Check(c Caller) error {
-	if l.stopCount.Load() == 0 || c.Exempt() {
+	if l.Version() == 0 || c.Exempt() {
 		return nil
 	}
-	return l.CheckJob(c)
+	if err := l.CheckJob(c); err != nil {
+		return err
+	}
+	return l.checkWaiting(c)
 }
 
-// CheckJob is Check that ignores Caller.Exempt.
+// CheckJob returns an error if the caller's job is stopped, even if the caller is Exempt.
 func (l *Ledger) CheckJob(c Caller) error {
 	if l.stopCount.Load() == 0 {
 		return nil
@@ -51,22 +54,64 @@ func (l *Ledger) CheckJob(c Caller) error {
 		return nil
 	}
 	// Includes may read /proc, so it works on a copy, without the mutex.
-	for _, r := range stops {
-		if !r.stop().Includes(c) {
+	var err error
+	for _, e := range stops {
+		// A job can have several stops, and has seen them all.
+		if s := e.stop(); s.Includes(c) {
+			l.noteRefusal(s)
+			err = cfs.Errorf("commit", cfs.IO, "the job is stopped, because an earlier change was lost: %w", cmp.Or(e.Cause, ErrEarlierProcess))
+		}
+	}
+	if err != nil || !l.HasUnseen() {
+		return err
+	}
+	return l.CheckHeir(c)
+}
+
+// CheckHeir returns an error if the stop of a job that has ended applies to the caller.
+func (l *Ledger) CheckHeir(c Caller) error {
+	l.mu.Lock()
+	stops, survey := l.stopsLocked(c.User()), l.survey
+	l.mu.Unlock()
+	for _, e := range stops {
+		s := e.stop()
+		if !s.Unseen || !s.covers(c) {
 			continue
 		}
-		l.noteRefusal(r.Key)
-		return cfs.Errorf("commit", cfs.IO, "the job is stopped, because an earlier change was lost: %w", cmp.Or(r.Cause, ErrEarlierProcess))
+		// The next step of a script may start before the front end's periodic survey.
+		if s.State == Running && survey != nil {
+			s.State = survey(s)
+			l.SetJobState(s, s.State)
+		}
+		if s.IsPassedOn() {
+			return cfs.Errorf("commit", cfs.IO, `an earlier job of this user has ended without seeing its loss: see "cfs losses": %w`, cmp.Or(e.Cause, ErrEarlierProcess))
+		}
 	}
 	return nil
 }
 
-// noteRefusal records that a job has made a call, so that it is running even if it seemed dormant.
-func (l *Ledger) noteRefusal(k Key) {
+// SetSurvey sets the function that finds out whether a job is still running. It is called with no
+// lock held.
+func (l *Ledger) SetSurvey(survey func(Stop) JobState) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if r := l.table.get(k); r != nil {
-		r.state, r.refusedAt = Running, time.Now()
+	l.survey = survey
+}
+
+// noteRefusal records that a call of a job has failed, so that it knows of its loss, and is running
+// even if it seemed dormant.
+func (l *Ledger) noteRefusal(s Stop) {
+	l.mu.Lock()
+	defer l.unlock()
+	r := l.table.get(Key{Scope: ScopeStop, Writer: s.Writer})
+	// A survey may have seen the job's end since, and a stop that has passed on must stay.
+	if r == nil || r.Ended {
+		return
+	}
+	r.dormant, r.refusedAt = false, time.Now()
+	if e := r.Entry; e.Unseen {
+		e.Unseen, e.Volumes = false, nil
+		l.table.put(e)
 	}
 }
 
@@ -81,9 +126,25 @@ func (l *Ledger) stopsLocked(u cfs.User) (stops []Entry) {
 	return stops
 }
 
-func (e *Entry) stop() Stop { return Stop{e.Writer, e.Ticks, e.state, e.refusedAt} }
+func (e *Entry) stop() Stop {
+	s := Stop{Writer: e.Writer, Ticks: e.Ticks, RefusedAt: e.refusedAt, Unseen: e.Unseen, Volumes: e.Volumes}
+	if e.Ended {
+		s.State = Ended
+	} else if e.dormant {
+		s.State = Dormant
+	}
+	return s
+}
 
-// Stops returns the stops that are in force for a user, or all for cfs.AnyUser, oldest first.
+// stopRowLocked returns the row of a result of Stops, or nil if the job has had a newer loss.
+func (l *Ledger) stopRowLocked(s Stop) *row {
+	if r := l.table.get(Key{Scope: ScopeStop, Writer: s.Writer}); r != nil && r.Ticks == s.Ticks {
+		return r
+	}
+	return nil
+}
+
+// Stops returns the stops that a user has not cleared, or all for cfs.AnyUser.
 func (l *Ledger) Stops(u cfs.User) (stops []Stop) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -93,13 +154,13 @@ func (l *Ledger) Stops(u cfs.User) (stops []Stop) {
 	return stops
 }
 
-// StoppedJobs returns the number of stopped jobs that are running.
+// StoppedJobs returns the number of stops that are in force.
 func (l *Ledger) StoppedJobs() (n int) {
 	if l.stopCount.Load() == 0 {
 		return 0
 	}
 	for _, s := range l.Stops(cfs.AnyUser) {
-		if s.State == Running {
+		if s.IsInForce() {
 			n++
 		}
 	}
@@ -113,25 +174,33 @@ func (l *Ledger) StopsChanged() <-chan struct{} { return l.stopsChanged }
 func (l *Ledger) SetJobState(s Stop, state JobState) {
 	l.mu.Lock()
 	defer l.unlock()
-	r := l.table.get(Key{Scope: ScopeStop, Writer: s.Writer})
 	// After a newer loss, the job may have processes that the caller has not looked for.
-	if r == nil || r.Ticks != s.Ticks {
+	r := l.stopRowLocked(s)
+	if r == nil || r.Ended {
 		return
 	}
-	r.state = state
-	switch state {
-	case Ended:
+	r.dormant = state == Dormant
+	switch {
+	case state == Ended && r.Unseen:
+		e := r.Entry
+		e.Ended = true
+		l.table.put(e)
+	case state == Ended:
 		l.table.remove(r)
-	case Dormant:
-		dormant := slices.DeleteFunc(l.table.of(ScopeStop, 0), func(r *row) bool { return r.state != Dormant })
-		if len(dormant) > maxDormant {
-			l.table.remove(dormant[0])
+	case state == Dormant:
+		spare := slices.DeleteFunc(l.table.of(ScopeStop, 0), func(r *row) bool { return !r.dormant || r.Unseen })
+		if len(spare) > maxDormant {
+			l.table.remove(spare[0])
 		}
 	}
 }
 
-// stopLocked stops the job of a writer. e has the time and the cause.
+// stopLocked stops the job of a writer. e has the time, the cause and the volumes.
 func (l *Ledger) stopLocked(w Writer, e Entry) {
+	if w.User == rootUser {
+		// The shell's job includes its steps. Root's other processes in that group are not the user's.
+		w = w.Job()
+	}
 	stops := l.table.of(ScopeStop, 0)
 	if w.Instance&BatchJob != 0 {
 		// Its steps have different groups, but share one stop.
@@ -144,6 +213,17 @@ func (l *Ledger) stopLocked(w Writer, e Entry) {
 		l.table.removeAll(l.table.of(ScopeFreed, 0))
 	}
 	e.Key = Key{Scope: ScopeStop, Writer: w}
+	old := l.table.get(e.Key)
+	// A job that has seen one loss fails anyway, whatever else it loses as it exits.
+	hasSeen := old != nil && !old.Unseen && !old.dormant
+	e.Unseen = w.mayPassOn() && !hasSeen
+	if old != nil {
+		e.Volumes, e.refusedAt = slices.Concat(old.Volumes, e.Volumes), old.refusedAt
+	}
+	e.Volumes = slices.Compact(slices.Sorted(slices.Values(e.Volumes)))
+	if !e.Unseen {
+		e.Volumes = nil
+	}
 	l.table.put(e)
 	l.signalStopsLocked()
 }
@@ -170,6 +250,7 @@ func (l *Ledger) Clear(u cfs.User, owns func(Writer) bool) (files int) {
 			l.table.put(Entry{Key: freed})
 		}
 	}
+	l.closed.clear(owns)
 	settled, files := l.clearInodesLocked(owns)
 	l.unlock()
 	l.settle(settled...)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/invariants"
 )
 
@@ -57,8 +58,11 @@ type Entry struct {
 	// Seen has the jobs to which release 0.4.0 or 0.5.0 has reported the loss. Only Load uses it.
 	Seen []uint32 `json:",omitempty"`
 
-	// These are of a stop. A successor finds them out again.
-	state     JobState
+	// These are of a stop; see Stop.
+	Unseen, Ended bool           `json:",omitzero"`
+	Volumes       []cfs.VolumeID `json:",omitempty"`
+	// A successor finds these out again.
+	dormant   bool
 	refusedAt time.Time
 }
 

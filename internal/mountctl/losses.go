@@ -17,6 +17,8 @@ const (
 	maxListedPathBytes = 4096
 	// MaxListedPIDs bounds the processes that a StoppedJob names.
 	MaxListedPIDs = 8
+	// MaxPageItems bounds the files of one reply.
+	MaxPageItems = 256
 	// maxListed bounds the items that a reader accepts.
 	maxListed = 1 << 20
 )
@@ -61,7 +63,7 @@ type LossPage struct {
 	Cleared Cleared `json:",omitzero"`
 }
 
-// StoppedJob is a job that has lost a change, and is still running.
+// StoppedJob is a job that has lost a change, and is still running or has passed its stop on.
 type StoppedJob struct {
 	Kind loss.JobKind
 	// Name is as in Stats, or empty if it is unknown.
@@ -71,6 +73,9 @@ type StoppedJob struct {
 	// Processes counts those that the daemon can see, and PIDs has the first.
 	Processes int
 	PIDs      []uint32
+	// PassedOn is set if the job has ended, and its user is stopped instead. OnlyVolumes is set if
+	// that holds only in the volumes that have lost changes.
+	PassedOn, OnlyVolumes bool `json:",omitzero"`
 }
 
 // LostFile is a file or a name that has lost a change.
@@ -105,7 +110,8 @@ func (p LossPage) Encode(b []byte, skip uint32) error {
 	}
 	for _, f := range files {
 		f.Path, f.Copy = shortened(f.Path), shortened(f.Copy)
-		if !fits(f) {
+		if !fits(f) || len(p.Files) == MaxPageItems {
+			p.More = true
 			break
 		}
 		p.Files = append(p.Files, f)

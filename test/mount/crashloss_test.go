@@ -82,13 +82,15 @@ func loseClosedFiles(t *testing.T, c *cluster.Cluster, other string) {
 	second()
 
 	harness.AwaitText(t, c, "events", m.point+`" lost work with its daemon (files and directories with unsynced changes: 8,`)
-	if !job("cd %s/apart && setpriv --reuid 1002 touch by-another-user", m.point) {
+	// Without a session of its own, it would be a step of root's job.
+	const asOther = "setsid -w setpriv --reuid 1002"
+	if !job("cd %s/apart && "+asOther+" touch by-another-user", m.point) {
 		t.Error("another user's new name must not fail")
 	}
 	if job("touch %s/apart/done", m.point) || job("rm %s", at("whole")) {
 		t.Error("the writer's changes must fail, in any directory")
 	}
-	if monitor("setpriv --reuid 1002 sync %s", at("log")) || !monitor("setpriv --reuid 1002 sync %s %s", at("whole"), at("")) {
+	if monitor(asOther+" sync %s", at("log")) || !monitor(asOther+" sync %s %s", at("whole"), at("")) {
 		t.Error("another job's fsync must fail for a lost file alone")
 	}
 	wantEIOTwice(t, "fsync of a file that was to be replaced", func() error { return harness.SyncPath(at("config")) })

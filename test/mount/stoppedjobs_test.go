@@ -107,9 +107,13 @@ func removeGroup(t *testing.T, dir string) {
 // login starts a user's shell in a control group. The inherited files are its descriptors from 3
 // on.
 func (m *jobMachine) login(uid uint32, group string, inherited ...*os.File) *shell {
+	return startShell(m.T, m.loginAttr(uid, group), inherited...)
+}
+
+func (m *jobMachine) loginAttr(uid uint32, group string) *syscall.SysProcAttr {
 	must(m.T, os.MkdirAll(m.groups+"/"+group, 0o755))
 	dir := posixcheck.Open(m.T, m.groups+"/"+group, os.O_RDONLY, 0)
-	return startShell(m.T, &syscall.SysProcAttr{Setsid: true, UseCgroupFD: true, CgroupFD: int(dir.Fd()), Credential: &syscall.Credential{Uid: uid, Gid: uid}}, inherited...)
+	return &syscall.SysProcAttr{Setsid: true, UseCgroupFD: true, CgroupFD: int(dir.Fd()), Credential: &syscall.Credential{Uid: uid, Gid: uid}}
 }
 
 // crashAfterWrites has each job append to a synced file of its own, and replaces the daemon before
@@ -169,12 +173,7 @@ func TestJobStopsAfterALoss(t *testing.T) {
 	}
 	c := harness.Start(t, func(s *cluster.Spec) { s.Nodes = 1 })
 	run := func(name string, scenario func(*jobMachine), args ...string) {
-		t.Run(name, func(t *testing.T) {
-			m := newJobMachine(t, c, args...)
-			// The cleanup kills the daemon first, and each close would then wait for its successor.
-			defer func() { _ = unix.Unmount(m.point, unix.MNT_FORCE|unix.MNT_DETACH) }()
-			scenario(m)
-		})
+		onJobMachines(t, c, map[string]func(*jobMachine){name: scenario}, args...)
 	}
 	run("recovered", func(m *jobMachine) { stopLogin(m, "first") })
 	run("mounted again", func(m *jobMachine) { stopLogin(m, "second") }, harness.OverURing)
@@ -231,6 +230,7 @@ func stopLogin(m *jobMachine, name string) {
 func stopBatchJob(m *jobMachine) {
 	step, service, admin := m.login(1001, "job-7/step-0"), m.login(1001, "service"), m.login(0, "admin")
 	m.crashAfterWrites(map[string]*shell{"of-step": step, "of-service": service})
+	m.want(!m.isFree(service), "the service sees its loss")
 	step.end()
 	service.end()
 	removeGroup(m.T, m.groups+"/job-7/step-0")
@@ -263,6 +263,7 @@ func stopMapper(m *jobMachine) {
 	m.want(job.succeedsItself("exec 5<>%s/mappable && sync %[1]s/mappable", m.point), "the setup")
 	_ = m.signal(unix.SIGKILL)
 	must(m.T, unix.Unmount(m.point, unix.MNT_FORCE|unix.MNT_DETACH))
+	job.succeedsItself("exec 5>&-") // Nothing shows now whether it had a mapping.
 	m.prepare()()
 	jobs, files := m.listed(other)
 	m.want(slices.Equal(jobs, []string{"job"}) && slices.Equal(files, []string{"/mappable"}), fmt.Sprint("both are listed: ", jobs, files))

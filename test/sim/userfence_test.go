@@ -219,9 +219,13 @@ func TestGatewayLosesOnlyTheContestedOwner(t *testing.T) {
 }
 
 // writeBack passes a mapped page to a client, as the kernel does.
-func writeBack(f *client.File, opened time.Time, page string) error {
+func writeBack(c *client.Client, f *client.File, opened time.Time, page string) error {
 	ctx := context.WithValue(within(callTimeout), client.OriginKey{}, &client.Origin{Opened: opened, Deferred: true, Mapped: true})
-	return errorOf(f.Write(ctx, []byte(page), 0))
+	_, err := f.Write(ctx, []byte(page), 0)
+	if err != nil {
+		c.SaveRefused(f.State().Ino, []byte(page), 0, err)
+	}
+	return err
 }
 
 // The kernel drops a refused page and reads it again, so its next write-back lacks the first store.
@@ -235,10 +239,10 @@ func TestEveryStoreToAFencedMappingIsSaved(t *testing.T) {
 		j.cut()
 		j.takeLock("lock")
 		j.comeBack(true)
-		j.wantEIO("a write-back", writeBack(mapped, opened, "a..."))
-		j.wantEIO("a write-back", writeBack(mapped, opened, "ab.."))
+		j.wantEIO("a write-back", writeBack(j.client, mapped, opened, "a..."))
+		j.wantEIO("a write-back", writeBack(j.client, mapped, opened, "ab.."))
 		s.must(errorOf(mapped.Read(ctx, make([]byte, 4), 0)))
-		j.wantEIO("a write-back", writeBack(mapped, opened, "..c."))
+		j.wantEIO("a write-back", writeBack(j.client, mapped, opened, "..c."))
 		time.Sleep(time.Second) // Recovery files get their paths.
 		j.wantRecovered("array.1", "ab..")
 		j.wantRecovered("array", "..c.")
@@ -257,7 +261,7 @@ func TestStatusNamesAFileThatTwoMountsMapWithoutLocks(t *testing.T) {
 		}
 		store := func(m *mount, lastLocked uint64) {
 			l := cfs.Lock{Kind: cfs.LockPosix, Type: cfs.LockWrite, End: lastLocked}
-			s.must(errors.Join(m.client.SetLock(ctx, ino, l, true), writeBack(files[m], time.Now(), "page"), m.client.ReleaseOwner(ctx, ino, l.Kind, l.Owner)))
+			s.must(errors.Join(m.client.SetLock(ctx, ino, l, true), writeBack(m.client, files[m], time.Now(), "page"), m.client.ReleaseOwner(ctx, ino, l.Kind, l.Owner)))
 		}
 		wantWarning := func(want bool, when string) {
 			time.Sleep(2 * time.Second)

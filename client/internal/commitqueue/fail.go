@@ -17,7 +17,8 @@ type casualties struct {
 
 // includes reports whether a change or a gate must fail.
 func (c *casualties) includes(e *Entry) bool {
-	if slices.ContainsFunc(c.users, e.User.MayBe) || c.file != 0 && e.Renamed == c.file {
+	renamesFile := c.file != 0 && e.Renamed == c.file
+	if slices.ContainsFunc(c.users, e.isOf) || renamesFile {
 		return true
 	}
 	for i := range e.Ops {
@@ -29,6 +30,9 @@ func (c *casualties) includes(e *Entry) bool {
 	return e.anyInode(func(i cfs.Ino) bool { return c.inodes[i] })
 }
 
+// isOf reports whether a change or a gate may belong to a user.
+func (e *Entry) isOf(u cfs.User) bool { return e.User.MayBe(u) || e.Shell == u }
+
 // add records that a change is lost.
 func (c *casualties) add(e *Entry) {
 	op := &e.Ops[0]
@@ -37,6 +41,9 @@ func (c *casualties) add(e *Entry) {
 	}
 	if !slices.Contains(c.users, e.User) {
 		c.users = append(c.users, e.User)
+	}
+	if e.Shell != 0 && !slices.Contains(c.users, e.Shell) {
+		c.users = append(c.users, e.Shell)
 	}
 	if c.inodes == nil {
 		c.inodes, c.names = map[cfs.Ino]bool{}, map[cfs.Link]bool{}

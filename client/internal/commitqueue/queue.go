@@ -48,6 +48,7 @@ type Entry struct {
 	Cred    cfs.Cred // of a change
 	NoCred  bool     // a change that needs no Cred
 	User    cfs.User // who loses a change, together with the later ones
+	Shell   cfs.User // who loses it too, if User has made it in a step of that user's job; or 0
 	Ops     []cfs.Op
 	Inodes  []cfs.Ino // that it changes
 	Renamed cfs.Ino   // an inode that it only renames, or 0

@@ -14,11 +14,11 @@ import (
 
 // Direct describes a direct command.
 type Direct struct {
-	User    cfs.User
-	Ops     []cfs.Op
-	Inodes  []cfs.Ino // that it changes
-	Unknown bool      // it may change others too
-	Victim  cfs.Ino   // see Entry
+	User, Shell cfs.User // see Entry
+	Ops         []cfs.Op
+	Inodes      []cfs.Ino // that it changes
+	Unknown     bool      // it may change others too
+	Victim      cfs.Ino   // see Entry
 	// Deletes is set if the victim has no other name, so that its data need not be stored.
 	Deletes bool
 }
@@ -45,7 +45,7 @@ func (q *Queue) Admit(ctx context.Context, d Direct) (leave func(), err error) {
 	if !slices.ContainsFunc(d.Ops, changesName) {
 		err = q.awaitLocked(ctx, never, func() uint64 { return q.lastLocked(d.Inodes...) })
 	} else if slices.ContainsFunc(q.order, holdsUp) {
-		err = q.passGateLocked(ctx, &Entry{User: d.User, Ops: d.Ops, Inodes: d.Inodes, Victim: d.Victim})
+		err = q.passGateLocked(ctx, &Entry{User: d.User, Shell: d.Shell, Ops: d.Ops, Inodes: d.Inodes, Victim: d.Victim})
 	}
 	if err != nil {
 		count(-1)

@@ -3,6 +3,7 @@ package handover
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -55,6 +56,13 @@ const (
 	// A job to which release 0.4.0 or 0.5.0 has reported a loss. Arg: the slot of the kindLoss.
 	// ID: the job.
 	kindReported
+	// The rest of the loss.Writer of another record. Arg: the slot of that. Mode: its Role. Extra, ID
+	// and Ino: the user and group, the instance and the session of its Shell.
+	kindLineage
+	// A volume of a stop. Arg: the slot of the kindLoss. ID: the volume.
+	kindVolume
+	// The mount. ID and Extra: the major and minor number of its device.
+	kindDevice
 )
 
 // The flags of the header.
@@ -85,6 +93,8 @@ const (
 	PinMappable PinFlags = 1 << iota
 	// PinUnsynced is set if the kernel writes the file, and it has not been synced.
 	PinUnsynced
+	// PinUnpushed is set if the file was closed, and the client still lacks some of its data.
+	PinUnpushed
 )
 
 // record is the content of a slot.
@@ -145,6 +155,7 @@ type Log struct {
 	end     Slot   // of the slots that have been used
 	free    []Slot
 	locks   map[lockOwner]*ownerSlots
+	details map[Slot][]Slot // the records that complete another
 }
 
 // CreateLog atomically replaces the log in dir. base is the mount's state without handles, and
@@ -169,7 +180,7 @@ func createLog(path string, state []byte, populate func(*Log)) (*Log, error) {
 	if err == nil { // The lock tells a Trail that the daemon is alive.
 		err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	}
-	l := &Log{file: f, path: path, hasState: len(state) > 0, first: Slot(n), size: Slot(n), end: Slot(n), limit: maxLogBytes, locks: map[lockOwner]*ownerSlots{}}
+	l := &Log{file: f, path: path, hasState: len(state) > 0, first: Slot(n), size: Slot(n), end: Slot(n), limit: maxLogBytes, locks: map[lockOwner]*ownerSlots{}, details: map[Slot][]Slot{}}
 	if err == nil {
 		l.mapping, err = unix.Mmap(int(f.Fd()), 0, maxLogBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	}
@@ -216,6 +227,23 @@ func (l *Log) add(r record) (slot Slot) {
 	return slot
 }
 
+// addDetailed is add for a record that others complete. It sets their Arg to its slot.
+func (l *Log) addDetailed(r record, details ...record) (slot Slot) {
+	l.update(func() {
+		slot = l.addLocked(r)
+		for i := 0; i < len(details) && slot != 0; i++ {
+			details[i].Arg = uint32(slot)
+			detail := l.addLocked(details[i])
+			l.details[slot] = append(l.details[slot], detail)
+			if detail == 0 {
+				l.removeLocked(slot)
+				slot = 0
+			}
+		}
+	})
+	return slot
+}
+
 func (l *Log) addLocked(r record) (slot Slot) {
 	if last := len(l.free) - 1; last >= 0 {
 		slot, l.free = l.free[last], l.free[:last]
@@ -242,6 +270,10 @@ func (l *Log) removeLocked(slot Slot) {
 	if slot != 0 {
 		l.mapping[slot] = 0
 		l.free = append(l.free, slot)
+		for _, detail := range l.details[slot] {
+			l.removeLocked(detail)
+		}
+		delete(l.details, slot)
 	}
 }
 
@@ -258,6 +290,14 @@ func (l *Log) AddHandle(fh uint64, ino cfs.Ino, flags uint32, mode kernel.IOMode
 		return 0
 	}
 	return l.add(record{Kind: kindHandle, Marked: state != 0, Mode: uint8(mode), Flags: uint8(state), Arg: flags, ID: fh, Ino: ino, Extra: packWriter(by)})
+}
+
+// SetDevice records the mount's device number, MAJOR:MINOR.
+func (l *Log) SetDevice(dev string) {
+	r := record{Kind: kindDevice}
+	if _, err := fmt.Sscanf(dev, "%d:%d", &r.ID, &r.Extra); err == nil {
+		l.add(r)
+	}
 }
 
 // AddPin records that f is an inode's backing file.
@@ -283,7 +323,8 @@ func (l *Log) AddPending(i cfs.Ino, p client.Pending) uint32 {
 
 // AddPendingBy is AddPending with the writer of the change.
 func (l *Log) AddPendingBy(i cfs.Ino, p client.Pending, w loss.Writer) uint32 {
-	return uint32(l.add(record{Kind: kindPending, Mode: uint8(p), Ino: i, ID: uint64(w.Instance), Extra: packWriter(w)}))
+	r := record{Kind: kindPending, Mode: uint8(p), Ino: i, ID: uint64(w.Instance), Extra: packWriter(w)}
+	return uint32(l.addDetailed(r, lineageOf(w)...))
 }
 
 // SetPending implements client.Recorder.
@@ -366,6 +407,14 @@ func (s *Snapshot) all(kind recordKind) func(yield func(Slot, record) bool) {
 			}
 		}
 	}
+}
+
+// Device returns the device number of the daemon's mount, or "" if it is unknown.
+func (s *Snapshot) Device() string {
+	for _, r := range s.all(kindDevice) {
+		return fmt.Sprint(r.ID, ":", r.Extra)
+	}
+	return ""
 }
 
 // isComplete reports whether the daemon has recorded its uncommitted changes and locks.

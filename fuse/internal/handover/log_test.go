@@ -5,6 +5,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"testing"
 	"time"
@@ -156,11 +157,14 @@ func TestLedgerSurvivesInTheLog(t *testing.T) {
 	before, after := loss.NewLedger(loss.StopJobs), loss.NewLedger(loss.StopJobs)
 	before.SetJournal(l)
 	writer := loss.Writer{User: cfs.UserOf(1001), Group: 7, Instance: loss.BatchJob | 9}
+	step := loss.Writer{User: cfs.UserOf(1003), Group: 8, Role: loss.Contained, Shell: loss.Shell{User: cfs.UserOf(0), Group: 5, Instance: 6, Session: 44}}
 	before.Record(loss.Incident{Kind: loss.Data, Inodes: []cfs.Ino{3}, Writers: []loss.Writer{writer}})
+	before.Record(loss.Incident{Writers: []loss.Writer{step}, Volumes: []cfs.VolumeID{0, 2}})
+	before.SetJobState(before.Stops(cfs.AnyUser)[1], loss.Ended)
 	before.SetIncomplete(3, 99)
 	after.Load(read().Losses())
 	mtimeNS, incomplete := after.Incomplete(3)
-	if got, want := after.Stops(cfs.AnyUser), before.Stops(cfs.AnyUser); !slices.Equal(got, want) || !incomplete || mtimeNS != 99 {
+	if got, want := after.Stops(cfs.AnyUser), before.Stops(cfs.AnyUser); !reflect.DeepEqual(got, want) || !incomplete || mtimeNS != 99 {
 		t.Errorf("got the stops %+v, want %+v; incomplete: %t at %d", got, want, incomplete, mtimeNS)
 	}
 	if len(after.Files(writer.User)) != 1 || len(after.Files(cfs.UserOf(1002))) != 0 {

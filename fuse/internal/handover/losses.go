@@ -7,6 +7,9 @@ import (
 	"github.com/claudefs/claudefs/internal/loss"
 )
 
+// flagEnded is loss.Entry.Ended, in the record of a stop.
+const flagEnded = 1
+
 // AddLoss implements loss.Journal.
 func (l *Log) AddLoss(e *loss.Entry) uint32 {
 	r := record{Kind: kindLoss, Mode: uint8(e.Scope), Arg: uint32(e.User), Ino: cfs.Ino(e.ID)}
@@ -17,10 +20,18 @@ func (l *Log) AddLoss(e *loss.Entry) uint32 {
 		r.Marked, r.ID, r.Extra = e.Incomplete, e.Ticks, uint64(e.MtimeNS)
 	case loss.ScopeStop:
 		r.Ino, r.ID, r.Extra = cfs.Ino(e.Ticks), uint64(e.Group), uint64(e.Instance)
+		r.Marked = e.Unseen
+		if e.Ended {
+			r.Flags = flagEnded
+		}
 	case loss.ScopeLostBy:
 		r.ID, r.Extra = uint64(e.Group), uint64(e.Instance)
 	}
-	return uint32(l.add(r))
+	details := lineageOf(e.Writer)
+	for _, v := range e.Volumes {
+		details = append(details, record{Kind: kindVolume, ID: uint64(v)})
+	}
+	return uint32(l.addDetailed(r, details...))
 }
 
 // entry is the inverse of AddLoss.
@@ -31,6 +42,7 @@ func (r record) entry() loss.Entry {
 		e.Incomplete, e.Ticks, e.MtimeNS = r.Marked, r.ID, int64(r.Extra)
 	case loss.ScopeStop:
 		e.ID, e.Ticks, e.Group, e.Instance = 0, uint64(r.Ino), uint32(r.ID), loss.Instance(r.Extra)
+		e.Unseen, e.Ended = r.Marked, r.Flags&flagEnded != 0
 	case loss.ScopeLostBy:
 		e.Group, e.Instance = uint32(r.ID), loss.Instance(r.Extra)
 	default: // as releases 0.4.0 and 0.5.0 write their own scopes
@@ -47,10 +59,17 @@ func (l *Log) MarkUnknownPast() { l.update(func() { l.mapping[flagsAt] |= flagUn
 
 // Losses returns the entries of the daemon's ledger.
 func (s *Snapshot) Losses() (entries []loss.Entry) {
-	bySlot := map[Slot]int{}
+	bySlot, lineages := map[Slot]int{}, s.lineages()
 	for slot, r := range s.all(kindLoss) {
 		bySlot[slot] = len(entries)
-		entries = append(entries, r.entry())
+		e := r.entry()
+		e.Writer = lineages.complete(slot, e.Writer)
+		entries = append(entries, e)
+	}
+	for _, r := range s.all(kindVolume) {
+		if i, ok := bySlot[Slot(r.Arg)]; ok {
+			entries[i].Volumes = append(entries[i].Volumes, cfs.VolumeID(r.ID))
+		}
 	}
 	for _, r := range s.all(kindReported) {
 		if i, ok := bySlot[Slot(r.Arg)]; ok {
@@ -75,7 +94,7 @@ type History struct {
 func (s *Snapshot) History() History {
 	h := History{UnknownPast: !s.isComplete() || s.flags&flagUnknownPast != 0, LockLost: map[uint64]bool{}, Openers: map[uint64]loss.Writer{}}
 	// The record of a handle has no room for the instance of its group. That of a file's writer has.
-	writers := s.writers(nil)
+	writers, _ := s.writers(nil)
 	for _, r := range s.all(kindHandle) {
 		h.Openers[r.ID] = r.writer()
 		if at := slices.IndexFunc(writers[r.Ino], func(w loss.Writer) bool { return packWriter(w) == r.Extra }); at >= 0 {
@@ -96,5 +115,32 @@ func (r record) writer() loss.Writer {
 	if r.Kind == kindPending {
 		w.Instance = loss.Instance(r.ID)
 	}
+	return w
+}
+
+// lineageOf returns the kindLineage of a writer, if it needs one.
+func lineageOf(w loss.Writer) []record {
+	if w.Role == loss.Ordinary && !w.IsStep() {
+		return nil
+	}
+	return []record{{Kind: kindLineage, Mode: uint8(w.Role), Extra: uint64(w.Shell.Group)<<32 | uint64(w.Shell.User), ID: uint64(w.Shell.Instance), Ino: cfs.Ino(w.Shell.Session)}}
+}
+
+// lineages has each kindLineage by the slot of the record that it completes.
+type lineages map[Slot]record
+
+func (s *Snapshot) lineages() lineages {
+	all := lineages{}
+	for _, r := range s.all(kindLineage) {
+		all[Slot(r.Arg)] = r
+	}
+	return all
+}
+
+// complete returns the whole writer of the record in a slot.
+func (ls lineages) complete(slot Slot, w loss.Writer) loss.Writer {
+	r := ls[slot]
+	shell := r.writer()
+	w.Role, w.Shell = loss.Role(r.Mode), loss.Shell{User: shell.User, Group: shell.Group, Instance: loss.Instance(r.ID), Session: uint32(r.Ino)}
 	return w
 }

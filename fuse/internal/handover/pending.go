@@ -37,40 +37,64 @@ func (s *Snapshot) hasChanges() bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(s.pending(nil))), isChange) || len(s.mappers()) > 0
 }
 
-// Inherit adds the losses of a mount that has ended to the ledger of a new mount's client. If the
-// daemon had uncommitted changes, it calls endSession, which must end that daemon's session.
-func (s *Snapshot) Inherit(ctx context.Context, c *client.Client, endSession func()) (lost Losses, err error) {
-	if !s.hasChanges() { // The new mount then has no need to wait for the old leases.
-		endSession = func() {}
+// Predecessor is what a new mount needs to inherit the losses of one that has ended.
+type Predecessor struct {
+	// EndSession must end its daemon's session. It is called only if that had uncommitted changes.
+	EndSession func()
+	// IsUnmapped reports whether a writer, which had opened a file so many times for reading and
+	// writing, is known to have had no shared writable mapping of it.
+	IsUnmapped func(i cfs.Ino, w loss.Writer, opens int) bool
+}
+
+// Inherit adds the losses of a mount that has ended to the ledger of a new mount's client.
+func (s *Snapshot) Inherit(ctx context.Context, c *client.Client, old Predecessor) (lost Losses, err error) {
+	// This comes first, because processes close the files of a dead mount as they notice it.
+	mappers := map[cfs.Ino][]loss.Writer{}
+	for m, opens := range s.mappers() {
+		if !old.IsUnmapped(m.ino, m.Writer, opens) {
+			mappers[m.ino] = append(mappers[m.ino], m.Writer)
+		}
 	}
-	if _, err := s.addLosses(ctx, &lost, c, endSession); err != nil {
+	if !s.hasChanges() { // The new mount then has no need to wait for the old leases.
+		old.EndSession = func() {}
+	}
+	if _, err := s.addLosses(ctx, &lost, c, old.EndSession); err != nil {
 		return lost, err
 	}
-	for i, writers := range s.mappers() {
+	for i, writers := range mappers {
 		// The kernel has dropped the dirty pages with the connection. Whether there were any is
 		// unknown, so the file is listed, but stays usable for other jobs.
-		c.Losses().Record(loss.Incident{Kind: loss.Names, Inodes: []cfs.Ino{i}, Writers: writers, Cause: loss.ErrEarlierProcess})
+		in := loss.Incident{Kind: loss.Names, Inodes: []cfs.Ino{i}, Writers: writers, Cause: loss.ErrEarlierProcess}
+		if a, err := c.GetAttr(ctx, i); err == nil {
+			in.Volumes = []cfs.VolumeID{a.Volume}
+		}
+		c.Losses().Record(in)
 		if _, isLost := slices.BinarySearch(lost.LostInodes, i); !isLost {
 			lost.Mappable = append(lost.Mappable, i)
 		}
 	}
 	slices.Sort(lost.Mappable)
-	return lost, nil
+	return lost, ctx.Err()
 }
 
-// mappers returns, for each file, the openers of the handles through which programs may have stored
-// to a mapping.
-func (s *Snapshot) mappers() map[cfs.Ino][]loss.Writer {
+// mapper is a writer who may have mapped a file.
+type mapper struct {
+	loss.Writer
+	ino cfs.Ino
+}
+
+// mappers counts the handles through which programs may have stored to a mapping.
+func (s *Snapshot) mappers() map[mapper]int {
 	if s.Committed { // The daemon has had the kernel write those pages back.
 		return nil
 	}
-	openers, writers := s.History().Openers, map[cfs.Ino][]loss.Writer{}
+	openers, opens := s.History().Openers, map[mapper]int{}
 	for _, r := range s.all(kindHandle) {
-		if w := openers[r.ID]; r.Arg&unix.O_ACCMODE == unix.O_RDWR && w != (loss.Writer{}) && !slices.Contains(writers[r.Ino], w) {
-			writers[r.Ino] = append(writers[r.Ino], w)
+		if w := openers[r.ID]; r.Arg&unix.O_ACCMODE == unix.O_RDWR && w != (loss.Writer{}) {
+			opens[mapper{w, r.Ino}]++
 		}
 	}
-	return writers
+	return opens
 }
 
 // committedCommands are the sequence numbers of the commands that have taken effect, although their
@@ -113,8 +137,14 @@ func (s *Snapshot) pending(committed committedCommands) map[cfs.Ino]client.Pendi
 			pending[i] |= p
 		}
 	}
+	addBacked := func(i cfs.Ino, p client.Pending) {
+		if pins[i]&PinUnsynced != 0 {
+			p |= client.PendingUnsynced
+		}
+		add(i, p|client.PendingChange|client.PendingData)
+	}
 	for _, r := range s.all(kindPending) {
-		if r.Mode != 0 && !committed[r.seq()] {
+		if !r.namesWriterOnly() && !committed[r.seq()] {
 			add(r.Ino, client.Pending(r.Mode))
 		}
 	}
@@ -123,13 +153,17 @@ func (s *Snapshot) pending(committed committedCommands) map[cfs.Ino]client.Pendi
 		if pins[r.Ino]&PinMappable != 0 {
 			add(r.Ino, client.PendingChange)
 		}
+		if pins[r.Ino]&PinUnpushed != 0 {
+			addBacked(r.Ino, client.PendingOrdered)
+		}
 	}
 	for _, r := range s.all(kindHandle) {
-		if r.writes() && kernel.IOMode(r.Mode).Backed() && HandleFlags(r.Flags)&HandleLost == 0 {
-			add(r.Ino, client.PendingChange|client.PendingData)
-			if pins[r.Ino]&PinUnsynced != 0 {
-				add(r.Ino, client.PendingUnsynced)
-			}
+		// Other handles of a backing file write through the daemon, unless they map it.
+		mode := kernel.IOMode(r.Mode)
+		mayMap := mode.Backed() && r.Arg&unix.O_ACCMODE == unix.O_RDWR
+		bypassesDaemon := mayMap || mode == kernel.IOPassed
+		if r.writes() && bypassesDaemon && HandleFlags(r.Flags)&HandleLost == 0 {
+			addBacked(r.Ino, 0)
 		}
 	}
 	return pending
@@ -137,17 +171,31 @@ func (s *Snapshot) pending(committed committedCommands) map[cfs.Ino]client.Pendi
 
 func isErrorOnly(p client.Pending) bool { return p&client.PendingErrorOnly != 0 }
 
-// writers returns the known writers of each inode.
-func (s *Snapshot) writers(committed committedCommands) map[cfs.Ino][]loss.Writer {
-	writers := map[cfs.Ino][]loss.Writer{}
-	for _, r := range s.all(kindPending) {
+// namesWriterOnly reports whether a kindPending stands for no change.
+func (r record) namesWriterOnly() bool {
+	return r.Mode == 0 || client.Pending(r.Mode) == client.PendingSetter
+}
+
+// writers returns the known writers of each inode, and those of them who have changed its names or
+// attributes.
+func (s *Snapshot) writers(committed committedCommands) (all, changers map[cfs.Ino][]loss.Writer) {
+	all, changers = map[cfs.Ino][]loss.Writer{}, map[cfs.Ino][]loss.Writer{}
+	lineages := s.lineages()
+	for slot, r := range s.all(kindPending) {
 		// The record of an inode's own changes names no writer, and stands for the others.
 		namesWriter := r.Extra != 0 || r.Mode == 0
-		if namesWriter && !committed[r.seq()] && !slices.Contains(writers[r.Ino], r.writer()) {
-			writers[r.Ino] = append(writers[r.Ino], r.writer())
+		if !namesWriter || committed[r.seq()] {
+			continue
+		}
+		w := lineages.complete(slot, r.writer())
+		if !slices.Contains(all[r.Ino], w) {
+			all[r.Ino] = append(all[r.Ino], w)
+		}
+		if r.Mode != 0 && !slices.Contains(changers[r.Ino], w) {
+			changers[r.Ino] = append(changers[r.Ino], w)
 		}
 	}
-	return writers
+	return all, changers
 }
 
 // addLosses fills the client's ledger with the earlier losses and the uncommitted changes, and
@@ -155,7 +203,8 @@ func (s *Snapshot) writers(committed committedCommands) map[cfs.Ino][]loss.Write
 func (s *Snapshot) addLosses(ctx context.Context, lost *Losses, c *client.Client, endSession func()) (map[cfs.Ino]client.Pending, error) {
 	committed := s.findCommitted(ctx, c)
 	endSession() // The queries below would wait for its leases.
-	ledger, pending, writers := c.Losses(), s.pending(committed), s.writers(committed)
+	ledger, pending := c.Losses(), s.pending(committed)
+	writers, changers := s.writers(committed)
 	ledger.Load(s.Losses())
 	lost.Unknown = !s.isComplete() && !s.Committed
 	mappable := map[cfs.Ino]bool{}
@@ -171,6 +220,7 @@ func (s *Snapshot) addLosses(ctx context.Context, lost *Losses, c *client.Client
 		}
 		g.Go(func() error {
 			in := loss.Incident{Writers: writers[i], Cause: loss.ErrEarlierProcess}
+			in.Closed = p&client.PendingData != 0 && p&client.PendingOrdered != 0
 			a, err := c.GetAttr(ctx, i)
 			if k := cfs.KindOf(err); k == cfs.Stale || k == cfs.NotFound {
 				// Its create was lost, or it was open without a name. If it has no writer, it was deleted.
@@ -179,9 +229,11 @@ func (s *Snapshot) addLosses(ctx context.Context, lost *Losses, c *client.Client
 				}
 				return ctx.Err()
 			}
-			in.Inodes = []cfs.Ino{i}
+			in.Inodes, in.Volumes = []cfs.Ino{i}, []cfs.VolumeID{a.Volume}
 			if p&client.PendingData != 0 || mappable[i] {
 				in.Kind = loss.Data
+			} else if len(changers[i]) > 0 {
+				in.Writers = changers[i] // Those who only have the file open have lost nothing.
 			}
 			ledger.Record(in)
 			if p&client.PendingUnsynced != 0 {

@@ -143,7 +143,9 @@ func (s *Snapshot) isLost(handle record, p client.Pending) bool {
 	if !s.isComplete() {
 		return handle.Marked || handle.writes() && (kernel.IOMode(handle.Mode).Backed() || !s.Committed)
 	}
-	return HandleFlags(handle.Flags)&HandleLost != 0 || handle.writes() && p&client.PendingData != 0
+	// Its backing file is gone from the cache, so readers on this mount would miss its writes.
+	cannotWrite := kernel.IOMode(handle.Mode).Backed() || p&client.PendingData != 0
+	return HandleFlags(handle.Flags)&HandleLost != 0 || handle.writes() && cannotWrite
 }
 
 // reopen returns the client's file for a handle, or nil if the handle must fail.

@@ -261,7 +261,9 @@ func (d *Dev) handle(w *devWorker, request []byte) {
 	defer d.replies.put(buf)
 	reply := buf.bytes()
 	n, status := 0, gofuse.EIO
-	if !mayHaveTakenEffect(request) {
+	if mayHaveTakenEffect(request) {
+		d.noteRefusal(request)
+	} else {
 		n, status = serve(d.server, [][]byte{request}, [][]byte{reply})
 	}
 	if w.smallRead {

@@ -155,5 +155,33 @@ func initTerms(reply []byte) (flags uint64, maxWrite uint32) {
 
 // mayHaveTakenEffect reports whether a request is a change that a previous daemon has read.
 func mayHaveTakenEffect(request []byte) bool {
-	return uniqueOf(request)&uniqueResent != 0 && repeatable>>opcodeOf(request)&1 == 0
+	return uniqueOf(request)&uniqueResent != 0 && repeatable>>opcodeOf(request)&1 == 0 && !isWriteBack(request)
+}
+
+// isWriteBack reports whether a request has pages of a mapping. They cannot change meanwhile, so it
+// is safe to serve twice, and no program would get its error.
+func isWriteBack(request []byte) bool {
+	const opWrite, writeFlagsAt = 16, inHeaderBytes + 20
+	return opcodeOf(request) == opWrite && binary.LittleEndian.Uint32(request[writeFlagsAt:])&gofuse.WRITE_CACHE != 0
+}
+
+// RefusalObserver is a FileSystem that learns of the requests that fail with EIO because a previous
+// daemon has read them.
+type RefusalObserver interface {
+	Refused(h *gofuse.InHeader)
+}
+
+func (d *Dev) noteRefusal(request []byte) {
+	var h gofuse.InHeader
+	if observer, ok := d.fs.(RefusalObserver); ok {
+		_, _ = binary.Decode(request, binary.LittleEndian, &h) // Every request has a header.
+		observer.Refused(&h)
+	}
+}
+
+// IsQueued reports whether the kernel has a request that no worker has read.
+func (d *Dev) IsQueued() bool {
+	fds := []unix.PollFd{{Fd: int32(d.fd), Events: unix.POLLIN}}
+	_, _ = unix.Poll(fds, 0) // After an error, no event is set.
+	return fds[0].Revents == unix.POLLIN
 }

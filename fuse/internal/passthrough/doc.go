@@ -31,6 +31,10 @@
 // the inode, and after the last close, and an open waits for that last one. Handles with O_SYNC,
 // O_DSYNC or O_DIRECT write through requests.
 //
+// A push that fails leaves its data for the next. After a close or the last unmapping there may be
+// no next, so the data is lost, with a recovery copy. If the close has only timed out or was
+// killed, the push goes on in the background, and changes of names wait for it.
+//
 // If the cluster loses pushed data, no comparison would notice that a program has rewritten it. So
 // fsync, close, a copy and a rename over another file fail until it is truncated to 0 or unpinned.
 //

@@ -95,7 +95,10 @@ func (h *Handle) BeginRelease() {
 	if h.noteClosing(true); h.pin != nil {
 		h.countPinHandle(-1)
 	}
-	if h.pin != nil && h.canStore() {
+	if h.pin == nil {
+		return
+	}
+	if h.canStore() || h.pin.late.Load() > 0 {
 		h.pin.keepOpen()
 	}
 }
@@ -190,6 +193,7 @@ func (h *Handle) PushForClose(ctx context.Context) error {
 	}
 	if h.writes() {
 		h.pin.closed.Store(true)
+		return h.pin.pushClosed(ctx)
 	}
 	return h.pin.push(ctx, 0, cfs.MaxFileSize)
 }

@@ -84,6 +84,8 @@ type Config struct {
 	OnStalePages func(cfs.Ino)
 	// OnMappedWrite is called before data that a mapping may have stored is pushed.
 	OnMappedWrite func(cfs.Ino)
+	// SaveRefused is client.Client.SaveRefused.
+	SaveRefused func(ino cfs.Ino, data []byte, off uint64, cause error)
 }
 
 // Tuning overrides the constants of the same names, for tests. A zero field keeps the default.
@@ -130,6 +132,7 @@ type Manager struct {
 	inodes        inodeTable
 	maxPins       int64
 	pins, written atomic.Int64 // all pins, and those under write passthrough
+	late          lateUploads
 
 	// Limits and buffers of fills.
 	fills                           *semaphore.Weighted

@@ -50,6 +50,7 @@ type pin struct {
 	localSince time.Time // when the file began to take data that the daemon does not see
 	ended      bool      // the files are closed
 	truncated  bool      // the daemon has set the size since the last poll
+	dropping   error     // set while a push gives its data up, for that cause
 
 	shadow atomic.Pointer[os.File]
 	hashes *blockHashes // set under write passthrough
@@ -61,6 +62,7 @@ type pin struct {
 	watched atomic.Bool             // a storeWatcher runs
 	pushed  atomic.Bool             // data was pushed since the storeWatcher last committed
 	locked  atomic.Bool             // a program has used locks on the file
+	late    atomic.Int32            // its lateUploads
 }
 
 // needsPush reports whether programs can change the file without a request.
@@ -236,12 +238,16 @@ func (p *pin) change(r Request, f File, off, length uint64, do func() error) err
 
 // push gives the client the data in a range that exists only in the file.
 func (p *pin) push(ctx context.Context, off, length uint64) error {
-	s := p.shadow.Load()
-	if s == nil && p.hashes == nil {
+	if !p.needsPush() {
 		return nil
 	}
 	p.order.Lock()
 	defer p.order.Unlock()
+	return p.pushLocked(ctx, off, length)
+}
+
+func (p *pin) pushLocked(ctx context.Context, off, length uint64) error {
+	s := p.shadow.Load()
 	if p.ended {
 		return nil
 	}
@@ -327,6 +333,10 @@ func (p *pin) deferred(ctx context.Context, mtimeNS int64) context.Context {
 
 // pushRun writes run to the cluster with an mtime, or with the current time if that is 0.
 func (p *pin) pushRun(ctx context.Context, run []byte, off uint64, mtimeNS int64) error {
+	if p.dropping != nil {
+		p.m.cfg.SaveRefused(p.ino, run, off, p.dropping)
+		return nil
+	}
 	deferred := p.deferred(ctx, mtimeNS)
 	if err := p.openWriter(deferred); err != nil {
 		return err
@@ -334,14 +344,16 @@ func (p *pin) pushRun(ctx context.Context, run []byte, off uint64, mtimeNS int64
 	if p.watched.Load() {
 		p.m.cfg.OnMappedWrite(p.ino)
 	}
-	_, err := p.writer.Write(deferred, run, off)
+	done, err := p.writer.Write(deferred, run, off)
 	p.pushed.Store(true)
 	p.noteProgress(ctx)
-	if (errors.Is(err, cfs.NoSession) || errors.Is(err, cfs.Superseded)) && p.writeErrorLocked() != nil {
-		// The run is in a recovery file, and the others must follow it. fsync reports the loss.
-		return nil
+	if !isFinalRefusal(err) {
+		return err // The backing file keeps the data for the next push.
 	}
-	return err
+	if done < len(run) {
+		p.m.cfg.SaveRefused(p.ino, run[done:], off+uint64(done), err)
+	}
+	return nil // The other runs must follow it into the recovery file. fsync reports the loss.
 }
 
 // A pin without handles is checked for mappings after lingerFirst, and then at doubling intervals
@@ -433,7 +445,7 @@ func (m *Manager) checkLingering(n *inode, p *pin, stopped bool) bool {
 		return true
 	}
 	// The push follows the check, so it includes every store through a mapping that is gone.
-	if err := p.push(context.WithoutCancel(m.ctx), 0, cfs.MaxFileSize); err != nil && !isGone(err) {
+	if err := p.pushOrDrop(context.WithoutCancel(m.ctx)); err != nil && !isGone(err) {
 		m.cfg.Logger.Error("cannot write back a passthrough file", "ino", uint64(n.ino), "err", err)
 	}
 	n.mu.Lock()

@@ -186,9 +186,6 @@ func (p *pin) pushChanged(ctx context.Context, shadow *os.File, local, base []by
 	if runs == 0 {
 		return nil
 	}
-	if err := p.openWriter(p.deferred(ctx, 0)); err != nil {
-		return err
-	}
 	for start, end := range differences(local, base, gapBytes) {
 		at := off + uint64(start)
 		if err := p.pushStores(ctx, local[start:end], base[start:end], at, gapBytes > 0); err != nil {
@@ -204,6 +201,12 @@ func (p *pin) pushChanged(ctx context.Context, shadow *os.File, local, base []by
 // pushStores writes one run. If another mount has changed the file, the gaps in the run get the
 // cluster's bytes, and stores past the end of the file are dropped.
 func (p *pin) pushStores(ctx context.Context, local, base []byte, off uint64, hasGaps bool) error {
+	if p.dropping != nil {
+		return p.pushRun(ctx, local, off, 0)
+	}
+	if err := p.openWriter(p.deferred(ctx, 0)); err != nil {
+		return err
+	}
 	v, current, err := p.current(ctx)
 	switch {
 	case err != nil:

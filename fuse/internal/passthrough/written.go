@@ -235,7 +235,7 @@ func (t *localTime) unpushed(writtenNS int64) bool {
 
 // pushTime returns the mtime with which pushed data is committed, or 0 for the current time.
 func (p *pin) pushTime(ctx context.Context, writtenNS int64) (int64, error) {
-	if writtenNS != 0 {
+	if writtenNS != 0 || p.dropping != nil {
 		return writtenNS, nil
 	}
 	// The data predates the daemon's last change, so the times stay.
@@ -249,7 +249,8 @@ func (p *pin) pushTime(ctx context.Context, writtenNS int64) (int64, error) {
 // finishPush commits the effects of the kernel's writes that no pushed data has carried: the loss
 // of privileges, and the time of a write that changed no byte. It keeps the ctime that stat shows.
 func (p *pin) finishPush(ctx context.Context, writtenNS int64, pushedData bool) error {
-	if !pushedData && !p.times.unpushed(writtenNS) {
+	isUnchanged := !pushedData && !p.times.unpushed(writtenNS)
+	if isUnchanged || p.dropping != nil {
 		return nil
 	}
 	a, err := p.m.cfg.Files.GetAttr(ctx, p.ino)

@@ -2,12 +2,9 @@ package procjobs
 
 import (
 	"bytes"
-	"cmp"
 	"os"
-	"strconv"
 
 	"github.com/prometheus/procfs"
-	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/internal/fusehost"
 )
@@ -22,20 +19,9 @@ const (
 // Host implements fusehost.Jobs for this machine. The zero value is ready for use.
 type Host struct{ hierarchies hierarchies }
 
-// ControlGroups implements fusehost.Jobs. Each new thread costs a call, so it avoids package os,
-// which makes three times the system calls.
-func (*Host) ControlGroups(tid uint32) (groups []byte) {
-	fd, err := unix.Open("/proc/"+strconv.FormatUint(uint64(tid), 10)+"/cgroup", unix.O_RDONLY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return nil
-	}
-	defer unix.Close(fd)
-	var buf [2048]byte
-	for n := len(buf); n == len(buf); groups = append(groups, buf[:n]...) {
-		if n, err = unix.Read(fd, buf[:]); err != nil {
-			return nil
-		}
-	}
+// ControlGroups implements fusehost.Jobs.
+func (*Host) ControlGroups(tid uint32) []byte {
+	groups, _ := readProc(tid, "cgroup") // A thread that has exited has none.
 	return groups
 }
 
@@ -76,7 +62,7 @@ func (h *Host) Ancestor(tid uint32, ticks uint64) fusehost.Ancestor {
 			break // It has just exited.
 		}
 		switch leadsSession := at.Session == at.PID; {
-		case leadsSession && isInit(parent):
+		case leadsSession && isInit(parent.PID, parent.Comm):
 			// Without control groups, init also starts the logins on the console.
 			if bytes.Equal(h.ControlGroups(uint32(parent.PID)), h.ControlGroups(tid)) {
 				adopted = describe(parent.PID, self, adopted)
@@ -105,7 +91,7 @@ func describe(pid int, thread Status, ifGone fusehost.Ancestor) fusehost.Ancesto
 }
 
 // isInit reports whether a process starts services and adopts daemons, for the machine or a user.
-func isInit(p procfs.ProcStat) bool { return p.PID == 1 || p.Comm == "systemd" }
+func isInit(pid int, name string) bool { return pid == 1 || name == "systemd" }
 
 func statOf(pid int) (procfs.ProcStat, error) {
 	p, err := procfs.NewProc(pid)
@@ -114,30 +100,6 @@ func statOf(pid int) (procfs.ProcStat, error) {
 	}
 	return p.Stat()
 }
-
-// Status is what /proc/TID/status says of a thread.
-type Status struct {
-	// PID is that of its process.
-	PID int
-	// InContainer is set if it is in a PID namespace below that of the daemon.
-	InContainer bool
-
-	uids [4]uint64 // real, effective, saved, and for file systems
-}
-
-// StatusOf reads the status of a thread.
-func StatusOf(tid uint32) (Status, error) {
-	p, err := procfs.NewProc(int(tid))
-	if err != nil {
-		return Status{}, err
-	}
-	s, err := p.NewStatus()
-	return Status{PID: s.TGID, InContainer: len(s.NSpids) > 1, uids: s.UIDs}, err
-}
-
-// UID returns the user whose process it is. That is the user who has started a set-user-ID program,
-// and the one for whom a server of root's is acting.
-func (s Status) UID() uint32 { return uint32(cmp.Or(s.uids[0], s.uids[3])) }
 
 // IsAlive reports whether a process can still make calls, and is not part of the daemon.
 func IsAlive(pid uint32) bool {

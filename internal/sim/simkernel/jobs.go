@@ -38,3 +38,6 @@ func (k *Kernel) IsKernelThread(uint32) bool { return false }
 func (k *Kernel) Ancestor(tid uint32, _ uint64) fusehost.Ancestor {
 	return fusehost.Ancestor{PID: tid, SameUser: true}
 }
+
+// Lineage implements fusehost.Jobs. No process changes its user.
+func (k *Kernel) Lineage(uint32) fusehost.Lineage { return fusehost.Lineage{} }
