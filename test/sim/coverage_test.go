@@ -32,6 +32,7 @@ const (
 	lostToConflict = "a mount lost a change to a conflict during an outage"
 	lostDependent  = "a mount dropped a change of names that followed lost data"
 	stoppedJob     = "a job that ignored its errors was stopped after a loss"
+	droppedStores  = "a job that wrote through a mapping into a full cluster was stopped"
 	fencedMount    = "a mount was fenced during an outage"
 	fencedUser     = "a user was fenced during an outage, and the mount kept its session"
 )
@@ -78,6 +79,7 @@ var rarePaths = []string{
 	fencedMount,
 	fencedUser,
 	stoppedJob,
+	droppedStores,
 
 	"usable during a sync",
 }

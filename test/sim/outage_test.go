@@ -386,7 +386,7 @@ func (o *outage) judgeFences(mount int, fences map[party]fence) {
 
 // verify waits for the replay, and judges its result.
 func (o *outage) verify(ctx context.Context) {
-	h := outageHistory{cut: o.cut.Load(), healed: o.healed.Load(), oneJob: o.Library, brief: o.calm && o.length < sessionTimeout-time.Second}
+	h := outageHistory{cut: o.cut.Load(), healed: o.healed.Load(), brief: o.calm && o.length < sessionTimeout-time.Second}
 	for _, m := range o.group {
 		_ = m.client.SyncAll(ctx) // It may report a loss.
 		// Only a request reveals that the session has ended.

@@ -162,9 +162,7 @@ const (
 type outageHistory struct {
 	cut, healed int64
 	// brief is set if the cut was too short for others to stop waiting.
-	brief bool
-	// oneJob is set if all tasks of a mount are one job. Otherwise each is its own.
-	oneJob bool
+	brief  bool
 	fences map[party]fence
 	tasks  []*taskHistory
 }
@@ -280,13 +278,6 @@ func (t *taskHistory) lostClose(fates []fate, kinds ...stepKind) *taskStep {
 	return nil
 }
 
-// inOneJob reports whether two steps of one party belong to the same job.
-func (o *outageHistory) inOneJob(a, b *taskStep) bool {
-	return o.oneJob || slices.ContainsFunc(o.tasks, func(t *taskHistory) bool {
-		return slices.Contains(t.steps, a) && slices.Contains(t.steps, b)
-	})
-}
-
 // verdict counts the fates that a check has proved.
 type verdict struct{ replayed, conflicts, dependents int }
 
@@ -313,12 +304,7 @@ func (o *outageHistory) check() (v verdict, _ error) {
 	}
 	depends := func(s *taskStep) (may, must bool) {
 		may = slices.ContainsFunc(mayBeLost, func(c *taskStep) bool { return c != s && c.party == s.party && c.start < s.end })
-		must = slices.ContainsFunc(mustBeLost, func(c *taskStep) bool {
-			// A call that has waited for the return may begin its change after the loss, which stops only
-			// the job that has lost the data.
-			isAffected := s.end < o.healed || o.inOneJob(c, s)
-			return c.party == s.party && c.err == nil && c.end < s.start && isAffected
-		})
+		must = slices.ContainsFunc(mustBeLost, func(c *taskStep) bool { return c.party == s.party && c.err == nil && c.end < s.start })
 		return s.kind == changesNames && may, s.kind == changesNames && must && s.start < o.healed
 	}
 	for _, t := range o.tasks {

@@ -131,10 +131,10 @@ func (m *mount) scramble(ctx context.Context, action string, a, b entry, rng *ra
 }
 
 // startFill writes files until the first site is full, keeps it full for a while, and removes them.
-// A file whose writes and close succeeded must be whole.
+// A file whose writes and close succeeded must be whole. A mappingJob runs in the full cluster.
 func startFill(ctx context.Context, r *run) func(*mount) {
 	m, reader := r.sites[0].steady[0], r.sites[0].steady[1]
-	dir := m.mkdir(cfs.RootIno, "fill")
+	dir, job := m.mkdir(cfs.RootIno, "fill"), r.sites[0].newMappingJob()
 	r.workers.Go(func() {
 		r.settingUp.Wait() // The other workloads need space for their first files.
 		var last object
@@ -150,6 +150,7 @@ func startFill(ctx context.Context, r *run) func(*mount) {
 		}
 		if cfs.KindOf(err) == cfs.NoSpace {
 			r.world.Log.Info("the cluster is full")
+			job.run()
 		}
 		<-ctx.Done()
 		for i := range files {
@@ -162,6 +163,7 @@ func startFill(ctx context.Context, r *run) func(*mount) {
 				r.violated("cannot remove a file from a full cluster: %v", err)
 			}
 		}
+		job.verify(reader)
 	})
 	return func(*mount) {}
 }

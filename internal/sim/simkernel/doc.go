@@ -23,9 +23,10 @@
 //   - STORE raises the size before it waits for a page. No notification lowers it.
 //   - A call that resolves a name is retried once after ESTALE.
 //
-// Where kernel versions differ, the model follows the one that guarantees less. It has no writable
-// mappings, O_DIRECT, passthrough, set-ID handling or limit of background requests. It does not
-// follow symbolic links, or lock a directory that is removed or renamed.
+// Where kernel versions differ, the model follows the one that guarantees less. A writable mapping
+// lasts for one call, File.Store. There is no O_DIRECT, passthrough, set-ID handling or limit of
+// background requests. The model does not follow symbolic links, or lock a directory that is
+// removed or renamed.
 //
 // # Locking
 //

@@ -3,6 +3,7 @@ package simkernel
 import (
 	"bytes"
 	"context"
+	"slices"
 	"syscall"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -107,6 +108,29 @@ func (f *File) writeCached(t *thread, p []byte, off uint64) (int, error) {
 		t.unlocked.Notify()
 	}
 	return written, err
+}
+
+// Store maps whole pages inside the file, fills them with p, and unmaps them. As in munmap(2), no
+// error of their write-back is returned.
+func (f *File) Store(ctx context.Context, p []byte, off uint64) error {
+	isAligned := off%pageBytes == 0 && len(p)%pageBytes == 0
+	if !isAligned || f.flags&syscall.O_ACCMODE != syscall.O_RDWR {
+		return syscall.EINVAL
+	}
+	return f.run(ctx, func(t *thread) error {
+		for part := range slices.Chunk(p, requestBytes) {
+			_ = t.request("WRITE", f.inode.id, func(h gofuse.InHeader) gofuse.Status {
+				h.Caller = gofuse.Caller{} // A thread of the kernel sends it.
+				in := &gofuse.WriteIn{InHeader: h, Fh: f.open.Fh, Offset: off, Size: uint32(len(part)), WriteFlags: gofuse.WRITE_CACHE}
+				_, status := t.fs.Write(nil, in, part)
+				return status
+			})
+			// The model has no dirty pages, so it evicts them at once, as the kernel may.
+			t.dropPages(f.inode, off, off+uint64(len(part)))
+			off += uint64(len(part))
+		}
+		return nil
+	})
 }
 
 // Allocate is fallocate(2).
