@@ -216,7 +216,7 @@ var table = []Check{
 		Action:  "That client's log lists every file. Compare its recovery files with the current ones, or run the job again. This warning ends after an hour."},
 	{Code: ClientJobsStopped, Severity: Warning, Procedure: "../use/jobs.md#my-job-gets-eio",
 		Summary: "A mount refuses the changes of jobs that have lost data.",
-		Action:  "On that machine, \"cfs losses\" lists the jobs. End or restart them, or check their files and run \"cfs losses clear\"."},
+		Action:  "On that machine, \"cfs losses\" lists the jobs. Restart those that have failed, or check their files and run \"cfs losses clear\"."},
 	{Code: UnsafeSharedMapping, Severity: Warning, Procedure: "../reference/posix.md#shared-mappings",
 		Summary: "Two mounts write to one file through mappings without locks.",
 		Action: "Run those programs on one machine, or make them lock the pages that they change. For SQLite, leave WAL mode, and check the database. " +
