@@ -311,12 +311,14 @@ func dropResult(m *jobMachine, data []byte, full, store bool) {
 		m.want(!successor.succeeds("dd if=/dev/zero of=%s/filler bs=1M oflag=sync status=none", m.point), "the cluster fills up")
 		m.want(m.isFree(successor), "a refused write stops nobody")
 	}
-	if !store {
+	copy(pages, data)
+	switch {
+	case !store:
 		writeTo(m.T, f, data)
 		posixcheck.WantErrno(m.T, "close", f.Close(), unix.ENOSPC)
-	} else if copy(pages, data); full {
+	case full:
 		posixcheck.WantErrno(m.T, "msync", unix.Msync(pages, unix.MS_SYNC), unix.ENOSPC)
-	} else {
+	default:
 		must(m.T, m.c.Pause(1))
 		wantEIO(m.T, "msync", unix.Msync(pages, unix.MS_SYNC))
 		must(m.T, m.c.Resume(1))

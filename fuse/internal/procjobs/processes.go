@@ -27,6 +27,11 @@ func (*Host) ControlGroups(tid uint32) []byte {
 
 // IsKernelThread implements fusehost.Jobs.
 func (*Host) IsKernelThread(tid uint32) bool {
+	// A read of the flags would wait for a process that closes a file in exec(2). The kernel's
+	// threads are children of process 2, and have no session.
+	if s, err := StatusOf(tid); err != nil || s.parent > 2 || s.session != 0 {
+		return false
+	}
 	stat, err := statOf(int(tid))
 	return err == nil && stat.Flags&kernelThread != 0
 }
