@@ -32,11 +32,13 @@ func TestSizeOfSharedFile(t *testing.T) {
 	c := harness.Start(t, func(s *cluster.Spec) { s.Nodes, s.Devices = 1, 1 })
 	other := harness.Mount(t, c, "other")
 	for name, args := range harness.Transports {
-		m := harness.Mount(t, c, name, args...)
-		t.Run(name+"/unshared", func(t *testing.T) { checkUnsharedSize(t, m, name+"-unshared") })
-		t.Run(name+"/followers", func(t *testing.T) { checkFollowers(t, m, other, name+"-followed") })
-		t.Run(name+"/locks", func(t *testing.T) { checkSizeUnderLock(t, m, other, name+"-locked") })
-		wantQuietLog(t, m)
+		t.Run(name, func(t *testing.T) {
+			m := harness.Mount(t, c, name, args...)
+			t.Run("unshared", func(t *testing.T) { checkUnsharedSize(t, m, name+"-unshared") })
+			t.Run("followers", func(t *testing.T) { checkFollowers(t, m, other, name+"-followed") })
+			t.Run("locks", func(t *testing.T) { checkSizeUnderLock(t, m, other, name+"-locked") })
+			wantQuietLog(t, m)
+		})
 	}
 }
 

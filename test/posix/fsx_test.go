@@ -22,6 +22,7 @@ func TestFSX(t *testing.T) {
 	}
 	for name, args := range harness.Transports {
 		t.Run(name, func(t *testing.T) {
+			harness.NeedTransport(t, args)
 			c := harness.Start(t, func(s *cluster.Spec) { s.MountArgs = args })
 			t.Run("one mount", func(t *testing.T) { harness.RunFSX(t, fsx.All, harness.Mount(t, c, "one").Point) })
 			t.Run("two mounts", func(t *testing.T) {
