@@ -299,7 +299,7 @@ devices: deps-vm ## test the reference I/O engine, and NVMe devices and older ke
 	@hack/vm-test.sh
 
 .PHONY: vmtest
-vmtest: ## test NVMe devices, two mounts on Linux 5.10, 6.1 and 6.12, and the NFS client in a virtual machine (make deps-vm installs it)
+vmtest: ## test NVMe devices, sync(2), two mounts on Linux 5.10, 6.1 and 6.12, and the NFS client in a virtual machine (make deps-vm installs it)
 	@hack/vm-test.sh
 
 .PHONY: dev-test

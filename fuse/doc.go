@@ -12,6 +12,7 @@
 //	internal/handover     the state that a new daemon takes over, or recovers after a crash
 //	internal/procjobs     the processes and control groups that form a job
 //	internal/pageflush    the helper process that writes back mappings
+//	internal/synchook     the loop device through which sync(2) reaches the daemon
 //	filecache             the cache directory itself
 //
 // # Node IDs
@@ -50,8 +51,8 @@
 //
 // # Durability and locks
 //
-// Data is durable when fsync(2) returns, or close(2) with Options.CommitOnClose. docs/dev/client.md
-// has the rules for the other calls.
+// Data is durable when fsync(2) returns, or close(2) with Options.CommitOnClose. sync(2) commits
+// all of root's mount (synccalls.go). docs/dev/client.md has the rules for the other calls.
 //
 // The client handles all locks, except those of flock(2) on a directory, which the kernel does not
 // report. FLUSH releases a process's fcntl locks, so read-only handles need it too. RELEASE

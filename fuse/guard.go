@@ -120,6 +120,7 @@ func openAbort(dev string) (*os.File, error) {
 // After Suspend, Close only stops the guard, and leaves the mount working.
 func (s *Server) Close() error {
 	s.Abort()
+	s.fs.syncs.close()
 	s.fs.caches.flusher.Close()
 	if s.unguard != nil {
 		s.unguard(!s.suspended)

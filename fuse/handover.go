@@ -47,14 +47,20 @@ func (s *Server) Suspend(ctx context.Context) (*Handover, error) {
 	if err := s.client.SyncAll(ctx); err != nil && ctx.Err() != nil {
 		return nil, cfs.E("commit dirty data", cfs.KindOf(err), err)
 	}
+	// A commit for sync(2) needs requests to be served, and must not push files that have moved.
+	if err := s.fs.syncs.pause(ctx); err != nil {
+		return nil, cfs.E("wait for sync(2)", cfs.KindOf(err), err)
+	}
 	d := s.transport.(*kernel.Dev)
 	if err := d.Pause(ctx); err != nil {
+		s.fs.syncs.resume()
 		return nil, err
 	}
 	h, err := s.suspendPaused(ctx, d)
 	if err != nil {
 		s.fs.caches.paused.Store(false)
 		d.Unpause()
+		s.fs.syncs.resume()
 		return nil, err
 	}
 	s.suspended = true
@@ -156,7 +162,9 @@ func Resume(ctx context.Context, cfg Config, h *Handover, commit func() error) (
 	if err != nil {
 		return nil, err
 	}
+	s.hookSync(cfg) // After commit, the old daemon removes its hook.
 	if err := commit(); err != nil {
+		s.fs.syncs.close()
 		return nil, errors.Join(err, d.Discard())
 	}
 	_ = h.Files[0].Close() // The server has duplicates.
@@ -193,6 +201,7 @@ func (s *Server) inheritHistory(state *handover.State) handover.History {
 
 // continueWith starts to serve the handles of a previous daemon.
 func (s *Server) continueWith(cfg Config, d *kernel.Dev, m *handover.Mount, history handover.History) {
+	s.hookSync(cfg)
 	s.fs.guard.unknownPast = history.UnknownPast
 	s.fs.Connect(d.Conn())
 	releasePins := s.fs.pass.Restore(m)

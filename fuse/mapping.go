@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse/internal/pageflush"
+	"github.com/claudefs/claudefs/fuse/internal/synchook"
 )
 
 // canStore reports whether the handle allows a shared writable mapping.
@@ -30,7 +31,7 @@ func (fs *fileSystem) writeBackForLock(r *request, h *openFile, to cfs.LockType)
 
 // RunHelper reports whether a mount has started this process as its helper; see Config.Helper. If
 // so, it returns when the mount has ended, and the program should exit.
-func RunHelper() bool { return pageflush.RunHelper() }
+func RunHelper() bool { return pageflush.RunHelper() || synchook.RunHelper() }
 
 // flusher makes the kernel write back the pages of a file, without dropping them. See package
 // pageflush.

@@ -68,7 +68,7 @@ func (fs *fileSystem) controlCache(r *request, cmd cachectl.Command, in *gofuse.
 func (fs *fileSystem) controlMount(r *request, cmd mountctl.Command, arg, out []byte) error {
 	switch cmd {
 	case mountctl.SyncCommand:
-		err := syncMount(r)
+		err := fs.syncMount(r)
 		if err != nil && r.late.Load() {
 			return syscall.EAGAIN // EIO would look like a failed write-back, which no retry repairs.
 		}
@@ -102,6 +102,9 @@ func (fs *fileSystem) controlMount(r *request, cmd mountctl.Command, arg, out []
 	}
 	if fs.pass.Writes() {
 		info.Flags |= mountctl.PassesWrites
+	}
+	if fs.syncs.active() || fs.root.IsSnapshot() {
+		info.Flags |= mountctl.CommitsAtSync
 	}
 	info.Encode(out)
 	return nil

@@ -126,6 +126,7 @@ func (s *Server) Recoverable() bool { return s.kept != nil }
 // Leave commits all dirty data and stops serving a recoverable mount. The caller must then exit,
 // without closing the Server or its client. If Leave fails, Recover treats that as a crash.
 func (s *Server) Leave(ctx context.Context) error {
+	defer s.fs.syncs.close()
 	flushErr := cmp.Or(s.Flush(ctx), s.client.SyncAll(ctx))
 	_, err := s.Suspend(ctx)
 	if err != nil && flushErr != nil {

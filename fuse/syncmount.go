@@ -54,7 +54,7 @@ func (fs *fileSystem) commitClosed(r *request, h *openFile) error {
 // back its own dirty pages.
 func (fs *fileSystem) SyncFS(cancel <-chan struct{}, h *gofuse.InHeader) gofuse.Status {
 	r := fs.begin(opSyncFS, cancel, h)
-	if err := syncMount(r); err != nil {
+	if err := fs.syncMount(r); err != nil {
 		return r.end(err)
 	}
 	return r.end(fs.guard.checkSyncFS(r))
@@ -64,10 +64,10 @@ func (fs *fileSystem) SyncFS(cancel <-chan struct{}, h *gofuse.InHeader) gofuse.
 // directory.
 func (s *Server) Backlog() client.Backlog { return s.client.Backlog(s.fs.pass.WrittenInodes()) }
 
-func syncMount(r *request) error {
-	err := errors.Join(r.fs.pass.PushAll(r), r.fs.SyncAll(r))
+func (fs *fileSystem) syncMount(ctx context.Context) error {
+	err := errors.Join(fs.pass.PushAll(ctx), fs.SyncAll(ctx))
 	if err == nil {
-		r.fs.pass.MarkAllSynced()
+		fs.pass.MarkAllSynced()
 	}
 	return err
 }

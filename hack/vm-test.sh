@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Runs the tests that need an NVMe device or an older kernel in the guest of hack/vm.sh. Builds
 # the test binaries here and boots the kernel series of CFS_VM_KERNELS (6.1, 6.12 and 5.10).
-#   usage: hack/vm-test.sh [nvme] [posix] [nfs]      (default: all)
+#   usage: hack/vm-test.sh [nvme] [posix] [sync] [nfs]      (default: all)
 #     nvme    device tests, on the first kernel: four controllers with logical blocks of 512,
 #             4096, 512 and 512 bytes, the last with multipath
 #     posix   two mounts of a cluster, on every kernel
+#     sync    sync(2) with crashes, outages and takeovers, on every kernel but 5.10
 #     nfs     the NFS client of the first kernel, against gateways on this machine, and across failovers
 # It fails if the machine cannot be started; make deps-vm installs what it needs.
 set -euo pipefail
@@ -62,6 +63,11 @@ if [[ ${1:-} == guest ]]; then
   posix_suite() {
     CLAUDEFS_TEST_BINARY=$bin/cfs run "two mounts" tests test/posix posix.test -test.run '^TestKernelSemantics$'
   }
+  sync_suite() {
+    # Passthrough needs a cache directory that is not on the guest's overlay.
+    run "mount a tmpfs" mount -t tmpfs tmpfs /var/tmp
+    CLAUDEFS_TEST_BINARY=$bin/cfs run "sync(2)" tests test/mount mount.test -test.run '^TestSyncCall' -sync.machine
+  }
   uname -sr
   for suite in "${@:2}"; do
     "${suite}_suite"
@@ -71,24 +77,25 @@ if [[ ${1:-} == guest ]]; then
   exit 1
 fi
 
-nvme= posix= nfs=
-(($#)) || set -- nvme posix nfs
+nvme= posix= sync= nfs=
+(($#)) || set -- nvme posix sync nfs
 for suite; do
   case $suite in
   nvme) nvme=nvme ;;
   posix) posix=posix ;;
+  sync) sync=sync ;;
   nfs) nfs=nfs ;;
-  *) echo "usage: hack/vm-test.sh [nvme] [posix] [nfs]" >&2; exit 2 ;;
+  *) echo "usage: hack/vm-test.sh [nvme] [posix] [sync] [nfs]" >&2; exit 2 ;;
   esac
 done
 read -ra kernels <<<"${CFS_VM_KERNELS:-6.1 6.12 5.10}"
-[[ -n $posix ]] || kernels=("${kernels[0]}")
+[[ -n $posix$sync ]] || kernels=("${kernels[0]}")
 for series in "${kernels[@]}"; do
   hack/vm.sh --kernel "$series" --check
 done
 mkdir -p "$bin"
-clusters=$posix$nfs
-for package in ${nvme:+nvme iopath} ${posix:+test/posix} ${nfs:+test/nfs}; do
+clusters=$posix$sync$nfs
+for package in ${nvme:+nvme iopath} ${posix:+test/posix} ${sync:+test/mount} ${nfs:+test/nfs}; do
   CGO_ENABLED=0 go test -vet=off -c -ldflags='-s -w' -o "$bin/${package##*/}.test" "./$package"
 done
 [[ -z $clusters ]] || CGO_ENABLED=0 go build -ldflags='-s -w' -o "$bin/cfs" ./cmd/cfs
@@ -102,6 +109,10 @@ if [[ -n $nvme ]]; then
 fi
 for series in ${posix:+"${kernels[@]}"}; do
   hack/vm.sh --kernel "$series" --modules ext4,fuse --timeout 900 -- hack/vm-test.sh guest posix || status=$?
+done
+for series in ${sync:+"${kernels[@]}"}; do
+  [[ $series != 5.10 ]] || continue # It cannot tell a detached loop device from a reused one.
+  hack/vm.sh --kernel "$series" --modules ext4,fuse,loop --memory 1536 --timeout 900 -- hack/vm-test.sh guest sync || status=$?
 done
 if [[ -n $nfs ]]; then
   echo "== the NFS client of Linux ${kernels[0]}"

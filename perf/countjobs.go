@@ -129,7 +129,7 @@ func (b *countBench) countJobs(ctx context.Context, cfg countsConfig, dir string
 func (b *countBench) mountBoth(ctx context.Context) error {
 	return benchutil.Parallel(2, func(i int, _ *atomic.Bool) error {
 		m := []*childMount{&b.mount, &b.other}[i]
-		return m.mount(ctx, b.servers, []string{noHedgeEnv + "=1"}, "--read-memory", "0", "--transport", b.transport, "-o", "allow_other")
+		return m.mount(ctx, b.servers, []string{noHedgeEnv + "=1", ignoreSyncEnv + "=1"}, "--read-memory", "0", "--transport", b.transport, "-o", "allow_other")
 	})
 }
 

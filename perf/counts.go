@@ -21,6 +21,8 @@ const (
 	quietTime = 300 * time.Millisecond
 	// noHedgeEnv disables a mount's hedged reads, whose number depends on load.
 	noHedgeEnv = "CLAUDEFS_NO_HEDGE"
+	// ignoreSyncEnv keeps another program's sync(2) from adding commits.
+	ignoreSyncEnv = "CLAUDEFS_IGNORE_SYNC"
 )
 
 // countsConfig configures benchCounts.
@@ -123,7 +125,7 @@ func (b *countBench) remount(ctx context.Context) error {
 		return err
 	}
 	// The stripe cache is off because it loads in the background: its hit rate depends on timing.
-	err := b.mount.mount(ctx, b.servers, []string{noHedgeEnv + "=1"}, "--metrics", b.metricsPort.Addr, "--read-memory", "0", "--transport", b.transport)
+	err := b.mount.mount(ctx, b.servers, []string{noHedgeEnv + "=1", ignoreSyncEnv + "=1"}, "--metrics", b.metricsPort.Addr, "--read-memory", "0", "--transport", b.transport)
 	if err != nil {
 		return err
 	}

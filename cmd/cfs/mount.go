@@ -41,6 +41,9 @@ const (
 	goMaxThreads = 10_000
 	// noHedgeEnv disables hedged reads if it is not empty. cfs-perf sets it to count requests.
 	noHedgeEnv = "CLAUDEFS_NO_HEDGE"
+	// ignoreSyncEnv acts as --ignore-sync if it is not empty. Tests set it: unlike a flag, it does not
+	// keep an older daemon from taking over.
+	ignoreSyncEnv = "CLAUDEFS_IGNORE_SYNC"
 )
 
 // mountFlags are the values of `cfs mount`.
@@ -121,6 +124,7 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 	fl.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")
 	fl.BoolVar(&f.SyncNames, "sync-names", false, "commit each create, rename and unlink before it returns")
 	fl.BoolVar(&f.Options.CommitOnClose, "commit-on-close", false, "commit a written file's data, attributes and name before close returns, as NFS does")
+	fl.BoolVar(&f.IgnoreSync, "ignore-sync", false, "let sync(2) return without committing this mount, so that it never waits for the cluster")
 	fl.BoolVar(&f.foreground, "foreground", false, "serve the mount from this process instead of a daemon")
 	fl.BoolVar(&f.retry, "bg", false, "if the cluster is unreachable, return and keep trying in the background")
 	fl.BoolVar(&f.Takeover, "takeover", false, "replace the daemon of the mount at MOUNTPOINT and inherit its flags")
@@ -290,6 +294,7 @@ func (f *mountFlags) serve(ctx context.Context, fl *pflag.FlagSet, point string,
 	cfg := f.Config
 	cfg.Mountpoint, cfg.Logger, cfg.RequestBytes = point, log, requestBytes()
 	cfg.RecoveryDir, cfg.NoHedge = recoveryDir(f.recovery), os.Getenv(noHedgeEnv) != ""
+	cfg.IgnoreSync = f.IgnoreSync || os.Getenv(ignoreSyncEnv) != ""
 	if f.trace {
 		cfg.Traces = optrace.New(0, clientcmd.RecentTraces)
 	}

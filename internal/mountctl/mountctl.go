@@ -66,6 +66,7 @@ const (
 	ReportsFastPaths = 2 << iota // the following flags are valid
 	UsesURing                    // the transport is FUSE over io_uring
 	PassesWrites                 // the mount was started with write passthrough
+	CommitsAtSync                // sync(2) leaves nothing uncommitted; never set before 0.7.0
 )
 
 // Info describes a mount.

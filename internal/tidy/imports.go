@@ -34,6 +34,7 @@ var importTable = []row{
 	{"fuse/internal/kernel", []string{"iopath", "internal/fusehost", "cfs"}, "the transports know the FUSE protocol and iopath's rings, and no client"},
 	{"fuse/internal/kernelcache", []string{"cfs"}, "the record of the kernel's caches has no I/O, and knows no handler"},
 	{"fuse/internal/pageflush", nil, "it knows only the kernel"},
+	{"fuse/internal/synchook", nil, "it knows only the kernel"},
 	{"fuse/internal/procjobs", []string{"internal/loss", "internal/fusehost", "internal/mountinfo"}, "reads processes and control groups, and knows no handler"},
 	{"fuse/internal/handover", []string{"internal/loss", "fuse/internal/kernel", "fuse/filecache", "client", "cfs"}, "what passes from one daemon to the next knows no handler"},
 	{"fuse/internal/passthrough", []string{"fuse/internal/kernel", "fuse/internal/handover", "fuse/filecache", "client", "perm", "cfs"}, "pins and fills reach the client through interfaces, and know no handler"},

@@ -26,6 +26,10 @@ const (
 // BinaryEnv holds the path of cfs in a test's child process or virtual machine.
 const BinaryEnv = "CLAUDEFS_TEST_BINARY"
 
+// IgnoreSyncEnv keeps sync(2) from committing a mount. Main sets it, because any program on the
+// machine could otherwise add a commit to those that a test counts, or save what it means to lose.
+const IgnoreSyncEnv = "CLAUDEFS_IGNORE_SYNC"
+
 // Flags that several test packages share. Zero selects the test's default.
 var (
 	seedFlag  = flag.Uint64("model.seed", 0, "seed of random operations and faults")
@@ -43,6 +47,7 @@ const TreeDirFiles = 1000
 // Main is the TestMain of every package that uses the harness.
 func Main(m *testing.M) {
 	flag.Parse()
+	_ = os.Setenv(IgnoreSyncEnv, "1") // It fails only for an invalid name.
 	if os.Getenv(BinaryEnv) == "" {
 		if err := joinCPUBudget(); err != nil {
 			fmt.Fprintln(os.Stderr, "join the CPU budget:", err)

@@ -91,13 +91,14 @@ func TestMountChecks(t *testing.T) {
 		{func(m *mount, _ *host) { m.cache.State = cachectl.Disabled }, noPassthrough, "this version"},
 		{func(m *mount, _ *host) { m.flags &^= mountctl.PinsFiles }, noPassthrough, "overlayfs"},
 		{func(m *mount, h *host) { m.flags &^= mountctl.PinsFiles; h.fuseOffers = 0 }, noPassthrough, "6.9"},
-		{func(m *mount, _ *host) { m.flags = mountctl.PinsFiles }, "fuse-io-uring=unknown write-passthrough=unknown", "too old"},
-		{func(m *mount, _ *host) { m.flags, m.cache = 0, nil }, "fuse-io-uring=unknown passthrough=unknown write-passthrough=unknown", "too old"},
+		{func(m *mount, _ *host) { m.flags = mountctl.PinsFiles }, "fuse-io-uring=unknown write-passthrough=unknown sync=off", "too old"},
+		{func(m *mount, _ *host) { m.flags, m.cache = 0, nil }, "fuse-io-uring=unknown passthrough=unknown write-passthrough=unknown sync=off", "too old"},
+		{func(m *mount, _ *host) { m.flags &^= mountctl.CommitsAtSync }, "sync=off", "loop devices"},
 		{func(m *mount, _ *host) { m.readAhead = "128" }, "readahead=off", "echo"},
 		{func(m *mount, _ *host) { m.readAhead = "" }, "readahead=unknown", "/sys"},
 	} {
 		h := fastHost()
-		const flags = mountctl.PinsFiles | mountctl.ReportsFastPaths | mountctl.UsesURing | mountctl.PassesWrites
+		const flags = mountctl.PinsFiles | mountctl.ReportsFastPaths | mountctl.UsesURing | mountctl.PassesWrites | mountctl.CommitsAtSync
 		m := mount{flags: flags, cache: &cachectl.Reply{}, readAhead: "8192"}
 		tc.change(&m, &h)
 		requireChecks(t, m.checks(h), tc.missing, tc.text)

@@ -123,7 +123,7 @@ func isUnknownRequest(err error) bool {
 }
 
 func (m mount) checks(h host) []Check {
-	return []Check{m.checkTransport(), m.checkPassthrough(h), m.checkWritePassthrough(h), m.checkReadAhead()}
+	return []Check{m.checkTransport(), m.checkPassthrough(h), m.checkWritePassthrough(h), m.checkReadAhead(), m.checkSync()}
 }
 
 func (m mount) checkTransport() Check {
@@ -187,4 +187,13 @@ func (m mount) checkReadAhead() Check {
 			fmt.Sprintf("unless --read-ahead has set that, run as root: echo %d > %s", fuse.DefaultReadAheadBytes>>10, m.readAheadSetting)}
 	}
 	return Check{name, on, units.Format(kib << 10), ""}
+}
+
+func (m mount) checkSync() Check {
+	const name = "sync"
+	if m.flags&mountctl.CommitsAtSync == 0 {
+		return Check{name, off, "sync(2) does not commit this mount; fsync(2) does",
+			"mount as root with this version, without --ignore-sync, where loop devices and ext4 are available; the mount's log names what is missing"}
+	}
+	return Check{name, on, "sync(2) commits this mount", ""}
 }

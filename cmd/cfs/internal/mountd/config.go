@@ -36,6 +36,7 @@ type Config struct {
 
 	CacheTTL     time.Duration // of the kernel's attributes and entries
 	SyncNames    bool          // commit each namespace operation before it returns
+	IgnoreSync   bool          // sync(2) does not commit the mount
 	LazyDirTimes bool
 	NoHedge      bool // disable hedged reads
 	Windows      clientcmd.Windows
