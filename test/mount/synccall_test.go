@@ -322,6 +322,7 @@ func TestSyncCallEnds(t *testing.T) {
 		end        func(heldSync) error
 		removes    bool // the hook
 		machine    bool // it needs sync(2) itself, or takes a minute
+		exits      bool // the daemon, by itself
 	}{
 		{name: "timeout", flag: "--timeout=5s", end: func(heldSync) error { return nil }},
 		{name: "caller killed", machine: true, end: func(s heldSync) error { return s.caller.Process.Signal(unix.SIGTERM) }},
@@ -331,7 +332,7 @@ func TestSyncCallEnds(t *testing.T) {
 		{name: "stopped daemon killed", removes: true, end: func(s heldSync) error {
 			return errors.Join(unix.Kill(s.daemon, unix.SIGSTOP), kill(s.helper), kill(s.daemon))
 		}},
-		{name: "service stopped", machine: true, removes: true, end: func(s heldSync) error {
+		{name: "service stopped", machine: true, exits: true, removes: true, end: func(s heldSync) error {
 			return errors.Join(unix.Kill(s.helper, unix.SIGTERM), unix.Kill(s.daemon, unix.SIGTERM))
 		}},
 		{name: "forced unmount", end: func(s heldSync) error { return unix.Unmount(s.point, unix.MNT_FORCE|unix.MNT_DETACH) }},
@@ -365,6 +366,9 @@ func TestSyncCallEnds(t *testing.T) {
 			caller.wantWaiting(t)
 			must(t, tc.end(heldSync{point: m.Point, daemon: m.Process.PID, helper: hook.helper, caller: caller}))
 			caller.wantReturn(t)
+			if tc.exits { // If it were killed on its way out, its guard would hold the file's close.
+				testkit.Eventually(t, "the daemon exits", func() bool { return unix.Kill(m.Process.PID, 0) != nil })
+			}
 			if !tc.removes {
 				testkit.Eventually(t, "the daemon logs the early return", func() bool {
 					return strings.Contains(cluster.Tail(m.LogPath(), 100), "sync(2) has returned")
