@@ -190,7 +190,9 @@ func seeErrorOfCrash(m *jobMachine) {
 	direct := posixcheck.Open(m.T, m.point+"/direct", os.O_WRONLY|os.O_CREATE|os.O_SYNC, 0o666)
 	writeTo(m.T, direct, []byte("synced"))
 	writer := m.login(1002, "writer", direct)
+	m.want(writer.succeedsItself("exec 5>%s/closed && echo synced >&5 && sync %[1]s/closed", m.point), "the other setup")
 	must(m.T, m.c.Pause(1))
+	m.want(writer.succeedsItself("cat %s >&5 && exec 5>&-", m.source), "the closed file's write")
 	m.want(syncer.succeedsItself("cat %s >&5", m.source), "the buffered write")
 	synced := syncer.start(m.T, "dd if=/dev/null conv=fsync status=none >&5")
 	written := writer.start(m.T, "cat %s >&3", m.source)
@@ -201,8 +203,9 @@ func seeErrorOfCrash(m *jobMachine) {
 	next()
 	m.want(!synced() && !written(), "both calls fail")
 	m.want(m.isFree(m.login(1001, "after-syncer")), "a job whose fsync has failed leaves its user free")
+	m.want(m.isFree(m.login(1002, "after-writer")), "so does one whose only failed call was in flight")
 	_, files := m.listed(m.login(0, "admin"))
-	m.want(slices.Equal(files, []string{"/synced"}), fmt.Sprint("a refused write is no loss: ", files))
+	m.want(slices.Equal(files, []string{"/closed", "/synced"}), fmt.Sprint("a refused write is no loss: ", files))
 }
 
 func failWaitingChange(m *jobMachine) {

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
+	"testing"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -204,4 +205,37 @@ func (j *carelessJob) verify(ctx context.Context) {
 	if !j.isStopped() {
 		j.violated("%s has lost result %d, but is not stopped", j.name, lostRound)
 	}
+}
+
+// The other job's mkdir waits in a lookup, whose reply is so late that the loss precedes its own
+// request.
+func TestWaitingChangeOfAnotherJobFailsWithLostData(t *testing.T) {
+	p := threeServers()
+	p.RequestDelay, p.ReplyDelay = 100*time.Millisecond, 100*time.Millisecond
+	simulate(t, p, func(r *run) {
+		s := r.sites[0]
+		markers := s.steady[0].mkdir(cfs.RootIno, "markers")
+		for i := range 12 {
+			ctx, name, m := within(callTimeout), fmt.Sprint(i), s.newMount()
+			dir := m.mkdir(cfs.RootIno, name)
+			r.must(m.writeFile(ctx, dir, "result", 0, []byte("old")))
+			r.must(errorOf(m.GetAttr(ctx, markers)))
+			f, err := m.OpenAt(ctx, root, dir, "result", os.O_WRONLY)
+			r.must(err)
+			r.must(errorOf(f.WriteAt(ctx, []byte("lost"), 0)))
+			heal := r.world.Isolate(m.machine)
+			r.must(f.Close(ctx))
+			r.workers.Go(func() {
+				r.must(s.steady[1].writeFile(ctx, dir, "result", 0, []byte("newer")))
+				heal()
+			})
+			other := simkernel.InGroup(ctx, "/other")
+			err = errorOf(m.Mkdir(other, root, markers, name, 0o755))
+			r.workers.Wait()
+			if cfs.KindOf(err) != cfs.IO {
+				r.violated("marker %s has overtaken its user's lost data: %v", name, err)
+			}
+			r.must(errorOf(m.Mkdir(other, root, markers, name, 0o755))) // Its job has lost nothing.
+		}
+	})
 }
