@@ -65,9 +65,11 @@ func (fs *fileSystem) SyncFS(cancel <-chan struct{}, h *gofuse.InHeader) gofuse.
 func (s *Server) Backlog() client.Backlog { return s.client.Backlog(s.fs.pass.WrittenInodes()) }
 
 func (fs *fileSystem) syncMount(ctx context.Context) error {
+	// A file that is created meanwhile may miss the push.
+	written := fs.pass.WrittenInodes()
 	err := errors.Join(fs.pass.PushAll(ctx), fs.SyncAll(ctx))
 	if err == nil {
-		fs.pass.MarkAllSynced()
+		fs.pass.MarkSynced(written)
 	}
 	return err
 }

@@ -192,12 +192,10 @@ func (h *Handle) Synced() {
 	}
 }
 
-// MarkAllSynced records that the data of all backing files has been synced.
-func (m *Manager) MarkAllSynced() {
-	if m.AnyWritten() {
-		for _, ino := range m.Inodes() {
-			m.withWritten(ino, (*pin).markSynced)
-		}
+// MarkSynced records that the data of some results of WrittenInodes has been synced.
+func (m *Manager) MarkSynced(inodes []cfs.Ino) {
+	for _, ino := range inodes {
+		m.withWritten(ino, (*pin).markSynced)
 	}
 }
 
