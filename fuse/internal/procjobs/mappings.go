@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"strings"
 
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
@@ -13,7 +14,7 @@ import (
 type FileUse struct {
 	// Descriptors counts those that are open for writing.
 	Descriptors int
-	// Stores is set if it has a shared writable mapping.
+	// Stores is set if it has a shared mapping that is writable or has dirty pages.
 	Stores bool
 }
 
@@ -33,7 +34,11 @@ func FileUses(pid uint32, dev string) (map[uint64]FileUse, error) {
 	}
 	uses := map[uint64]FileUse{}
 	for _, m := range mappings {
-		if m.Perms.Shared && m.Perms.Write && isOnMount(unix.Major(m.Dev), unix.Minor(m.Dev)) {
+		if !m.Perms.Shared || !isOnMount(unix.Major(m.Dev), unix.Minor(m.Dev)) {
+			continue
+		}
+		// A program may have made the mapping read-only after its stores.
+		if m.Perms.Write || mayHaveDirtyPages(pid, m.StartAddr) {
 			uses[m.Inode] = FileUse{Stores: true}
 		}
 	}
@@ -52,4 +57,13 @@ func FileUses(pid uint32, dev string) (map[uint64]FileUse, error) {
 		}
 	}
 	return uses, err
+}
+
+// mayHaveDirtyPages reports whether /proc/PID/smaps fails to show that a mapping is clean.
+func mayHaveDirtyPages(pid uint32, start uintptr) bool {
+	smaps, _ := os.ReadFile(procPath(pid, "smaps")) // Without it, no count is found.
+	_, rest, _ := strings.Cut("\n"+string(smaps), fmt.Sprintf("\n%08x-", start))
+	own, _, _ := strings.Cut(rest, "VmFlags:")
+	counts := strings.Join(strings.Fields(own), " ")
+	return !strings.Contains(counts, "Shared_Dirty: 0 kB") || !strings.Contains(counts, "Private_Dirty: 0 kB")
 }
