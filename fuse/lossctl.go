@@ -31,6 +31,8 @@ type lossControl struct {
 	// inherited are the stops that have passed to the caller for the volume of its directory.
 	inherited []loss.Stop
 	volume    cfs.VolumeID
+	// heirOf has the writers of all stops that have passed to the caller, unless that is a container.
+	heirOf []loss.Writer
 }
 
 // controlLosses serves mountctl.LossesCommand.
@@ -48,9 +50,6 @@ func controlLosses(r *request, uid uint32, arg, out []byte) error {
 		page.Files, page.Omitted = c.files(int(q.Skip))
 	case mountctl.ClearJob:
 		c.reach = reachJob
-		if c.asker.Role != loss.Contained { // A new container is all that is left of the job.
-			c.inherited = nil
-		}
 		page.Cleared = c.clear()
 	case mountctl.ClearLosses:
 		page.Cleared = c.clear()
@@ -97,6 +96,9 @@ func (c *lossControl) findInherited() {
 		if stop.IsLimitedTo(heir, c.volume) {
 			c.inherited = append(c.inherited, stop)
 		}
+		if heir.Role != loss.Contained && stop.HasPassedTo(heir) {
+			c.heirOf = append(c.heirOf, stop.Writer)
+		}
 	}
 }
 
@@ -138,6 +140,9 @@ func (c *lossControl) ownsByProcess() (owned []loss.Writer) {
 // read /proc.
 func (c *lossControl) ownership() func(loss.Writer) bool {
 	owned := c.ownsByProcess()
+	if !c.r.fs.idmap { // Otherwise they may be any user's.
+		owned = append(owned, c.heirOf...)
+	}
 	for _, stop := range c.inherited {
 		// The losses in other volumes may be another tenant's.
 		if stop.IsOnlyForVolumes() && len(stop.Volumes) == 1 {
@@ -157,7 +162,8 @@ func (c *lossControl) jobs() (jobs []mountctl.StoppedJob) {
 	}
 	for _, stop := range c.r.fs.ledger.Stops(user) {
 		// The stop of an unknown writer concerns everybody.
-		isInherited := slices.ContainsFunc(c.inherited, func(s loss.Stop) bool { return s.Writer == stop.Writer })
+		isSame := func(s loss.Stop) bool { return s.Writer == stop.Writer }
+		isInherited := slices.ContainsFunc(c.inherited, isSame) || slices.Contains(c.heirOf, stop.Writer)
 		if !owns(stop.Writer) && !isInherited && stop.JobKind() != loss.RunningProcesses {
 			continue
 		}
@@ -201,22 +207,22 @@ func (c *lossControl) files(skip int) (files []mountctl.LostFile, omitted bool) 
 	return files, omitted && len(files) > 0
 }
 
-// addIncomplete adds the unreadable files that have no note. Only those that a reply can hold after
-// skip get a path, because each takes requests.
+// addIncomplete adds the unreadable files that have no note, and gives all their current paths.
+// It looks up only those that a reply can hold after skip, because each takes requests.
 func (c *lossControl) addIncomplete(notes []loss.Note, owns func(loss.Writer) bool, skip int) []loss.Note {
 	fs, noted := c.r.fs, map[cfs.Ino]bool{}
 	for _, n := range notes {
 		noted[n.Ino] = true
 	}
 	for _, i := range fs.ledger.IncompleteFiles(owns) {
-		if noted[i] {
-			continue
+		if !noted[i] {
+			notes = append(notes, loss.Note{Ino: i})
 		}
-		n := loss.Note{Ino: i}
-		if at := len(notes) - skip; at >= 0 && at < mountctl.MaxPageItems && fs.pathOf != nil {
-			n.Path = loss.Path(fs.pathOf(c.r, i))
+	}
+	for at := skip; at < min(len(notes), skip+mountctl.MaxPageItems) && fs.pathOf != nil; at++ {
+		if _, incomplete := fs.ledger.Incomplete(notes[at].Ino); incomplete {
+			notes[at].Path = loss.Path(fs.pathOf(c.r, notes[at].Ino))
 		}
-		notes = append(notes, n)
 	}
 	return notes
 }
@@ -252,6 +258,7 @@ func (c *lossControl) clear() (cleared mountctl.Cleared) {
 	cleared.Files = fs.ledger.Clear(user, owns)
 	for _, stop := range c.inherited {
 		fs.ledger.FreeVolume(stop, c.volume)
+		c.heirOf = slices.DeleteFunc(c.heirOf, func(w loss.Writer) bool { return w == stop.Writer })
 	}
 	c.inherited = nil
 	cleared.Jobs = max(0, cleared.Jobs-len(c.jobs()))

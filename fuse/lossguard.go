@@ -10,6 +10,7 @@ import (
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
@@ -20,6 +21,9 @@ var (
 	errIncomplete = cfs.Errorf("", cfs.IO, "the file lost data with the mount's previous daemon: rewrite or remove it")
 	errLockLost   = cfs.Errorf("", cfs.IO, "a lock was lost with the mount's previous daemon: close the descriptors that held it")
 )
+
+// syscallReadTimeout is far longer than a read of /proc/TID/syscall, unless that is blocked.
+const syscallReadTimeout = 500 * time.Millisecond
 
 // stopsWithJob has the requests that fail in a stopped job. All others go on, and so do the changes
 // that they imply, as when a write clears the set-user-ID bit. An fsync of a directory and
@@ -228,15 +232,46 @@ func (g *lossGuard) noteFailure(r *request, err error, errno syscall.Errno) {
 	reportsWriteBack := r.op == opWrite || r.op == opFlush || r.op == opFsync
 	switch {
 	case r.caller().isOnBehalfOfNobody(), errno != syscall.EIO && !reportsWriteBack:
-	case errors.Is(err, errPagesDropped) && r.op == opFlush:
-		// Libraries close the descriptor of a mapping in a destructor, which cannot report an error.
 	case r.op == opFlush:
-		// exec(2) closes descriptors too, and the search for the caller's origin would wait for it.
-		if r.pid == 0 || !r.fs.threads.Exiting(r.pid) {
-			g.b.ledger.NoteFailure(loss.Process{Of: r.caller().Writer()})
+		if !isInClose(r) {
+			return
 		}
+		// The first is usually a library's own descriptor of the mapping, whose error it ignores.
+		if errors.Is(err, errPagesDropped) && !r.flushed.hasReportedPages.Swap(true) {
+			return
+		}
+		// Without /proc/TID/syscall this may be an exec(2), which the search for an origin waits for.
+		g.b.ledger.NoteFailure(loss.Process{Of: r.caller().Writer()})
 	case r.pid == 0 || !r.fs.threads.Dying(r.pid):
 		g.b.ledger.NoteFailure(r.caller())
+	}
+}
+
+// isInClose reports whether a FLUSH is for close(2). dup2(2), with which a shell ends a
+// redirection, drops its error, and so do exec(2) and an exit.
+func isInClose(r *request) bool {
+	if r.pid == 0 {
+		return true
+	}
+	// A read of /proc/TID/syscall waits while the thread is in exec(2), and so for this request.
+	result, deadline := make(chan bool, 1), time.Now().Add(syscallReadTimeout)
+	go func(tid uint32) {
+		if _, err := statusOf(tid, "syscall"); err != nil { // It needs the right to trace the thread.
+			result <- !r.fs.threads.Exiting(tid)
+			return
+		}
+		number := 0
+		for number == 0 && time.Now().Before(deadline) { // The thread may still be waiting for a CPU.
+			number = syscallOf(tid)
+			time.Sleep(time.Millisecond)
+		}
+		result <- number == unix.SYS_CLOSE
+	}(r.pid)
+	select {
+	case inClose := <-result:
+		return inClose
+	case <-time.After(syscallReadTimeout):
+		return false
 	}
 }
 

@@ -26,14 +26,14 @@ import (
 
 const lossesHelp = `Lists the changes that a mount has lost in an outage or a crash, their recovery copies, and the jobs
 that it has stopped. A stopped job gets EIO for every change on that mount, until it ends or
-"cfs losses clear" frees it. If it ends before any of its calls has failed, its user is stopped instead.
+"cfs losses clear" frees it. If it ends before it has seen an error, its user is stopped instead.
 
 MOUNT is any directory in a mount. The default is every mount on this machine. Root sees all losses,
 a user sees their own, and a process in a container sees those of that container.`
 
 const clearHelp = `Frees your stopped jobs, from any login, and lets their lost files be synced, renamed and linked again.
-Root frees all jobs. A process in a container frees that container, and the volume of MOUNT from the
-stop that an earlier container has left.
+Root frees all jobs, and a process in a container frees that container. There, and on a mount with
+idmap, the stop that an earlier job has left ends only in the volume that contains MOUNT.
 
 This brings no data back. First check the files that "cfs losses" lists, because a freed job can
 publish them or remove its inputs. A file that lost data before any was synced stays unreadable
@@ -113,7 +113,7 @@ func newLossesCmd() *cobra.Command {
 			}, clearedLosses.print)
 		},
 	}
-	clear.Flags().BoolVar(&ownJob, "this-job", false, "free only the job in which this command runs")
+	clear.Flags().BoolVar(&ownJob, "this-job", false, "free only the job in which this command runs, also from the stops that earlier jobs have left")
 	for _, cmd := range []*cobra.Command{list, clear} {
 		cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as JSON")
 	}
@@ -275,9 +275,9 @@ func (l mountLosses) print(w io.Writer) error {
 		}
 		switch {
 		case j.onlyVolumes:
-			line += ": it has ended without an error, so its user is stopped in the volumes that lost changes"
+			line += ": it may not have seen an error before it ended, so later jobs are stopped in the volumes that lost changes"
 		case j.PassedOn:
-			line += ": it has ended without an error, so its user is stopped"
+			line += ": it may not have seen an error before it ended, so its user is stopped"
 		}
 		lines = append(lines, line)
 	}
@@ -300,6 +300,9 @@ func (l mountLosses) print(w io.Writer) error {
 	advice := "Rewrite or remove those files."
 	if len(l.StoppedJobs) > 0 || slices.ContainsFunc(l.LostFiles, func(f lostFile) bool { return !f.Incomplete }) {
 		advice = `Check those files, and then run "cfs losses clear".`
+	}
+	if slices.ContainsFunc(l.StoppedJobs, func(j stoppedJob) bool { return j.onlyVolumes }) {
+		advice += " In a container, or with idmap, give it a directory in such a volume."
 	}
 	return cli.PrintLines(w, append(lines, advice)...)
 }

@@ -63,6 +63,11 @@ func (s Stop) covers(c Caller) bool {
 	return err != nil || slices.Contains(s.Volumes, v)
 }
 
+// HasPassedTo reports whether the stop has passed to a caller, anywhere on the mount.
+func (s Stop) HasPassedTo(caller Writer) bool {
+	return s.IsPassedOn() && s.extentFor(caller) != nowhere
+}
+
 // IsLimitedTo reports whether the stop has passed to a caller for some volumes only, and v is one
 // of them. That caller may clear it there.
 func (s Stop) IsLimitedTo(caller Writer, v cfs.VolumeID) bool {

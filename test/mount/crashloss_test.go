@@ -100,7 +100,10 @@ func loseClosedFiles(t *testing.T, c *cluster.Cluster, other string) {
 		wantEIOTwice(t, "fsync of a lost file", func() error { return harness.SyncPath(at("log2")) })
 		must(t, files["whole"].Sync())
 	}
-	harness.ClearLosses(t, m.point)
+	cleared, err := exec.Command(harness.Binary(t), "losses", "clear", m.point).CombinedOutput()
+	if text := string(cleared); err != nil || !strings.Contains(text, "unreadable  "+at("new")) || strings.Contains(text, at("log")) {
+		t.Errorf("clearing must name exactly the files that stay unreadable: %s%v", cleared, err)
+	}
 	must(t, errors.Join(os.Rename(at("log2"), at("log3")), os.Link(at("log"), at("log4")), harness.SyncPath(at("config"))))
 	for _, next := range []func(){func() {}, func() { _ = m.signal(unix.SIGKILL); fourth() }} {
 		next()

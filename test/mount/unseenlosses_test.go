@@ -58,7 +58,7 @@ func onJobMachines(t *testing.T, c *cluster.Cluster, scenarios map[string]func(*
 
 func TestSomebodyLearnsOfALoss(t *testing.T) {
 	testkit.Long(t)
-	testkit.NeedPrograms(t, "runuser", "su", "setpriv")
+	testkit.NeedPrograms(t, "runuser", "su", "setpriv", "perl")
 	if harness.InIdleChild(t) {
 		return
 	}
@@ -119,10 +119,13 @@ func spareDaemon(m *jobMachine) {
 func stopNextLogin(m *jobMachine) {
 	unaware, aware, closer := m.login(1001, "first"), m.login(1002, "first-of-other"), m.login(1003, "closer")
 	m.want(closer.succeedsItself("exec 6>%s/open", m.point), "the setup")
+	m.want(unaware.succeedsItself("exec 6>%s/unseen", m.point), "the setup")
 	m.crashAfterWrites(map[string]*shell{"unseen": unaware, "seen": aware, "open": closer})
 	next := m.login(1001, "second")
 	m.want(m.isFree(next), "another login is free while the job runs")
 	m.want(!aware.succeeds("sync %s/seen", m.point), "the other job's fsync fails")
+	// dash would also close a saved copy of the descriptor.
+	m.want(unaware.succeeds("exec perl -MPOSIX -e 'dup2(2, 6); _exit(0)'"), "dup2(2) and an exit drop the error of a close")
 	m.want(!closer.succeeds("/bin/echo -n >&6"), "the third job's close fails")
 	for _, job := range []*shell{unaware, aware, closer} {
 		job.end()
@@ -136,7 +139,7 @@ func stopNextLogin(m *jobMachine) {
 	}
 	m.want(next.succeeds("%s losses %s | grep -q 'its user is stopped$'", m.tool, m.point), "the list says so")
 	harness.AwaitText(m.T, m.c, "status", "has stopped 1 job after a loss")
-	m.want(next.succeeds("%s losses clear %s", m.tool, m.point) && m.isFree(next), "the user clears it")
+	m.want(next.succeeds("%s losses clear --this-job %s", m.tool, m.point) && m.isFree(next), "a runner's hook clears it")
 }
 
 // crasher returns a function that kills the daemon, and starts the next.
