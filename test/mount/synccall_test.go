@@ -29,7 +29,6 @@ var syncMachine = flag.Bool("sync.machine", false, "call sync(2) itself in the t
 
 // startSyncTest returns a cluster whose mounts have hooks, or nil in the test's parent process.
 func startSyncTest(t *testing.T, proxies bool) *cluster.Cluster {
-	testkit.Long(t)
 	testkit.NeedRoot(t)
 	if _, err := os.Stat("/dev/loop-control"); err != nil {
 		testkit.Missing(t, "no loop devices: %v", err)
@@ -220,6 +219,7 @@ func wantSynced(t *testing.T, root string) {
 }
 
 func TestSyncCallCommits(t *testing.T) {
+	testkit.Long(t)
 	c := startSyncTest(t, false)
 	if c == nil {
 		return
@@ -249,6 +249,7 @@ func TestSyncCallCommits(t *testing.T) {
 
 // TestSyncCallInOutage has a second caller arrive while the first waits, after a further write.
 func TestSyncCallInOutage(t *testing.T) {
+	testkit.Long(t)
 	c := startSyncTest(t, true)
 	if c == nil {
 		return
@@ -312,6 +313,7 @@ type heldSync struct {
 
 // TestSyncCallEnds checks each event that ends the wait during an outage.
 func TestSyncCallEnds(t *testing.T) {
+	testkit.Long(t)
 	c := startSyncTest(t, false)
 	if c == nil {
 		return
@@ -404,6 +406,7 @@ func awaitSyncDevice(t *testing.T, point, dir string) {
 }
 
 func TestSyncCallHookEndsWithMount(t *testing.T) {
+	testkit.Long(t)
 	c := startSyncTest(t, false)
 	if c == nil {
 		return
@@ -444,6 +447,7 @@ func TestSyncCallHookEndsWithMount(t *testing.T) {
 }
 
 func TestSyncCallFollowsDaemon(t *testing.T) {
+	testkit.Long(t)
 	c := startSyncTest(t, false)
 	if c == nil {
 		return
@@ -501,6 +505,7 @@ func TestSyncCallFollowsDaemon(t *testing.T) {
 
 // TestSyncCallInContainer mounts with a /dev that has only some nodes.
 func TestSyncCallInContainer(t *testing.T) {
+	testkit.Long(t)
 	c := startSyncTest(t, false)
 	if c == nil {
 		return
