@@ -85,7 +85,7 @@ func stopShellOfSudo(m *jobMachine) {
 	m.want(!m.isFree(job), "the shell is stopped")
 	m.want(!job.succeeds("%s 'mkdir %s/next'", asRoot, m.point), "so is its next step")
 	m.want(m.isFree(rootBeside), "root's own job in that group is free")
-	m.want(otherUser.succeeds("%s 'mkdir %s/other'", asRoot, m.point), "so is another user's step")
+	m.want(otherUser.succeeds("%s 'mkdir %s/of-other-user'", asRoot, m.point), "so is another user's step")
 	m.want(job.succeeds("%s losses clear %s", m.tool, m.point) && m.isFree(job), "the user clears the loss of their step")
 }
 

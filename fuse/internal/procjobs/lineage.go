@@ -6,9 +6,17 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/claudefs/claudefs/internal/fusehost"
 	"github.com/claudefs/claudefs/internal/loss"
+)
+
+const (
+	// maxSiblingKeys and siblingTTL bound a siblingCache. A process ID is not reused so soon.
+	maxSiblingKeys = 4096
+	siblingTTL     = time.Second
 )
 
 var (
@@ -18,35 +26,82 @@ var (
 	starters  = []string{"sshd", "sshd-session", "cron", "crond", "atd", "slurmd", "slurmstepd"}
 )
 
-// Lineage implements fusehost.Jobs. It follows the thread's parents for as long as each has run its
-// child as a part of its own job, and notes the last change of user.
+// Lineage implements fusehost.Jobs.
 func (h *Host) Lineage(tid uint32) fusehost.Lineage {
-	at, err := StatusOf(tid)
+	self, err := StatusOf(tid)
 	if err != nil {
 		return fusehost.Lineage{}
 	}
-	l := fusehost.Lineage{Role: at.role(), Session: at.session}
-	for range maxAncestors {
+	// A shell or a build starts many short processes, which would all walk the same line.
+	key := siblingKey{self.parent, self.session, self.uids, self.isSwitcher()}
+	l := h.siblings.get(key, func() (fusehost.Lineage, bool) { return h.findShell(self) })
+	l.Role = self.role()
+	return l
+}
+
+// siblingCache has the lineages of the processes that have just been examined. The zero value is
+// empty.
+type siblingCache struct {
+	mu    sync.Mutex
+	since time.Time
+	found map[siblingKey]fusehost.Lineage
+}
+
+// siblingKey is all of a process that its shell depends on, apart from its control group.
+type siblingKey struct {
+	parent, session uint32
+	uids            [4]uint32
+	isSwitcher      bool
+}
+
+// get calls find, with no lock held, unless the result is cached.
+func (c *siblingCache) get(key siblingKey, find func() (l fusehost.Lineage, isShared bool)) fusehost.Lineage {
+	c.mu.Lock()
+	if len(c.found) >= maxSiblingKeys || time.Since(c.since) > siblingTTL {
+		c.found, c.since = map[siblingKey]fusehost.Lineage{}, time.Now()
+	}
+	l, ok := c.found[key]
+	c.mu.Unlock()
+	if ok {
+		return l
+	}
+	l, isShared := find()
+	if isShared {
+		c.mu.Lock()
+		c.found[key] = l
+		c.mu.Unlock()
+	}
+	return l
+}
+
+// findShell follows a process's parents for as long as each has run its child as a part of its own
+// job, and notes the last change of user. It reports whether the result holds for siblings too.
+func (h *Host) findShell(at Status) (l fusehost.Lineage, isShared bool) {
+	l.Session = at.session
+	for depth := range maxAncestors {
 		parent, err := StatusOf(at.parent)
 		if err != nil {
 			break // The process has exited, or is outside our view.
 		}
-		switched := at.isSwitcher()
+		keepsUser := !at.isSwitcher() && parent.UID() == at.UID()
+		if depth == 0 { // A change of user also depends on the process's own control group.
+			isShared = keepsUser
+		}
 		switch {
 		case parent.isSwitcher():
-		case !switched && parent.UID() == at.UID():
+		case keepsUser:
 			// Root's daemons start each job in a new session.
 			if at.UID() == 0 && parent.session != at.session {
-				return l
+				return l, isShared
 			}
 		case h.hasRunStep(parent, at):
 			l.Shell, l.ShellUID, l.Session = uint32(parent.PID), parent.UID(), parent.session
 		default:
-			return l
+			return l, isShared
 		}
 		at = parent
 	}
-	return l
+	return l, isShared
 }
 
 // hasRunStep reports whether a child that has changed its user, or is about to, belongs to the job

@@ -17,7 +17,10 @@ const (
 )
 
 // Host implements fusehost.Jobs for this machine. The zero value is ready for use.
-type Host struct{ hierarchies hierarchies }
+type Host struct {
+	hierarchies hierarchies
+	siblings    siblingCache
+}
 
 // ControlGroups implements fusehost.Jobs.
 func (*Host) ControlGroups(tid uint32) []byte {
