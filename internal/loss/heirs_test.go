@@ -86,7 +86,7 @@ func TestContainerFreesOneVolume(t *testing.T) {
 }
 
 func TestChangeFailsIfItHasWaitedBehindLostData(t *testing.T) {
-	l, before := NewLedger(StopJobs), time.Now()
+	l, before := NewLedger(StopJobs), time.Now().Add(-time.Second)
 	fails := func(w Writer, since time.Time) bool { return l.Check(changer{Process{w}, lostVolume, since}) != nil }
 	lose(l, login)
 	if fails(nextLogin, before) {
@@ -96,7 +96,7 @@ func TestChangeFailsIfItHasWaitedBehindLostData(t *testing.T) {
 	if !fails(nextLogin, before) || !fails(stepOf(nextLogin, 5, root), before) {
 		t.Error("a waiting change has overtaken its user's data")
 	}
-	if fails(nextLogin, time.Now().Add(time.Nanosecond)) || fails(as(bob, nextLogin), before) {
+	if fails(nextLogin, time.Now()) || fails(as(bob, nextLogin), before) {
 		t.Error("a later change or another user's has failed")
 	}
 	l.Clear(alice, func(Writer) bool { return true })

@@ -49,7 +49,7 @@ func (l *Ledger) checkWaiting(c Caller) error {
 			last = lost
 		}
 	}
-	if last.at.Before(since) {
+	if !last.at.After(since) {
 		return nil
 	}
 	return cfs.Errorf("commit", cfs.IO, "the data of a file that was closed earlier was lost: %w", cmp.Or(last.cause, ErrEarlierProcess))
