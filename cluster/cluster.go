@@ -357,6 +357,7 @@ func (c *Cluster) KillAll() error {
 	for _, m := range c.st.Mounts {
 		m.Process.kill()
 		errs = append(errs, m.detach())
+		m.endHelpers()
 	}
 	for _, n := range c.st.Nodes {
 		n.Process.kill()
