@@ -193,17 +193,18 @@ func (f *File) write(ctx context.Context, p []byte, off uint64, borrowed []cfs.E
 // finishWrite accepts the bytes of a write, or else waits for their commit.
 func (f *File) finishWrite(ctx context.Context, at *spot) error {
 	isSync := f.flags&(unix.O_SYNC|unix.O_DSYNC) != 0
-	mustWait := isSync || at.isContended() || at.awaited
 	switch {
 	case isSync && !at.from.Deferred:
 		return cmp.Or(f.Sync(ctx), f.n.errorDuring(at))
-	case mustWait:
-	case at.from.Deferred:
+	case isSync || at.isContended():
+	case at.from.Deferred && !at.awaited:
 		if f.n.acceptWrite(at) {
 			return f.commitStores(ctx, at)
 		}
 	case at.expiry == expiresUntilCommitted:
-	case at.isRanged() || f.n.mayBuffer(ctx):
+	case !at.isRanged() && !f.n.mayBuffer(ctx):
+		// An awaited write asks too, because that is how a writer learns that it is alone again.
+	case !at.awaited:
 		if !at.begun || f.n.acceptWrite(at) {
 			return nil
 		}
