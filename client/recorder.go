@@ -30,7 +30,7 @@ const (
 	// PendingErrorOnly is set if the inode has no change, but an error that a handle may still have to
 	// report. Its loss is in the ledger already.
 	PendingErrorOnly
-	// PendingSetter stands alone, for a record that only names a writer who has changed attributes.
+	// PendingSetter is never combined with other flags. Its record only identifies a writer that changed attributes.
 	PendingSetter
 )
 

@@ -145,7 +145,7 @@ func (s syncCaller) stacks() string { return harness.KernelStacks(s.Process.Pid)
 
 func (s syncCaller) wantReturn(t *testing.T) {
 	t.Helper()
-	// A daemon that is told to stop tries to commit for another minute.
+	// During shutdown, the daemon retries its commits for one more minute.
 	testkit.EventuallyWithin(t, time.Minute+testkit.Timeout, "sync returns", s.hasReturned, s.stacks)
 }
 
