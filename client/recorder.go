@@ -30,7 +30,8 @@ const (
 	// PendingErrorOnly is set if the inode has no change, but an error that a handle may still have to
 	// report. Its loss is in the ledger already.
 	PendingErrorOnly
-	// PendingSetter is never combined with other flags. Its record only identifies a writer that changed attributes.
+	// PendingSetter is never combined with other flags. Its record only identifies a writer that
+	// changed attributes.
 	PendingSetter
 )
 

@@ -8,7 +8,8 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
-// LeasePlace identifies the holder of an exclusive inode lease and the location of the inode in the tree.
+// LeasePlace identifies the holder of an exclusive inode lease and the location of the inode in
+// the tree.
 type LeasePlace struct {
 	Ino    cfs.Ino
 	Holder cfs.SessionID // 0 if there is none, or if the inode has no name

@@ -55,8 +55,8 @@ func parseStatus(text string) (s Status) {
 	return s
 }
 
-// UID returns the ID of the user that owns the process: the user that started a set-user-ID program,
-// or the user on whose behalf a root server is acting.
+// UID returns the ID of the user that owns the process: the user that started a set-user-ID
+// program, or the user on whose behalf a root server is acting.
 func (s Status) UID() uint32 { return cmp.Or(s.uids[0], s.uids[3]) }
 
 func procPath(tid uint32, name string) string {
