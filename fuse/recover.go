@@ -179,7 +179,7 @@ func Recover(ctx context.Context, cfg Config, dev string, fd int) (*Server, erro
 	s.openTrail(cfg)
 	// The old daemon's log is there too. This daemon has read it already, and only replaces it.
 	_, _ = s.trail.Abandoned(s.fs.threads.Dying)
-	s.fs.waits.noteRecovery(began, d.IsQueued)
+	s.fs.waits.noteRecovery(began, d.InBacklog)
 	s.continueWith(cfg, d, r.Mount, r.History)
 	return s, nil
 }

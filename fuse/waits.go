@@ -22,8 +22,10 @@ var resolvesPaths = [opEnd]bool{opLookup: true, opGetAttr: true, opStatx: true, 
 // an outage, a change waits in those requests, and its own request comes only after the replay.
 type callWaits struct {
 	threads [maxCachedThreads]atomic.Pointer[threadWait] // by the remainder of their IDs
-	// recovery is nil unless requests may have waited in the kernel for this daemon.
-	recovery atomic.Pointer[recoveryWait]
+	// inBacklog is kernel.Dev.InBacklog, or nil unless this daemon has recovered the mount.
+	inBacklog func(unique uint64) bool
+	// recoveryBegan precedes the losses that the recovery has recorded.
+	recoveryBegan time.Time
 }
 
 type threadWait struct {
@@ -31,36 +33,15 @@ type threadWait struct {
 	began, ended time.Time
 }
 
-// recoveryWait is the backlog of requests after a crash.
-type recoveryWait struct {
-	began time.Time // before the losses were recorded
-	// isQueued reports whether the kernel has more requests. It is nil once it has had none.
-	isQueued func() bool
-	drained  time.Time
-}
-
 // noteRecovery is called before the first request after a crash.
-func (w *callWaits) noteRecovery(began time.Time, isQueued func() bool) {
-	if isQueued() {
-		w.recovery.Store(&recoveryWait{began: began, isQueued: isQueued})
-	}
+func (w *callWaits) noteRecovery(began time.Time, inBacklog func(unique uint64) bool) {
+	w.recoveryBegan, w.inBacklog = began, inBacklog
 }
 
 // noteRequest is called when a request has been read.
-func (w *callWaits) noteRequest(r *request) {
-	rec := w.recovery.Load()
-	switch {
-	case rec == nil:
-	case rec.isQueued != nil:
-		if !rec.isQueued() {
-			w.recovery.CompareAndSwap(rec, &recoveryWait{began: rec.began, drained: time.Now()})
-		}
-		r.queuedSince = rec.began
-	case r.start.Sub(rec.drained) < watchAfter:
-		// Another worker may have read this request just before the one that emptied the queue.
-		r.queuedSince = rec.began
-	default:
-		w.recovery.Store(nil)
+func (w *callWaits) noteRequest(r *request, unique uint64) {
+	if w.inBacklog != nil && w.inBacklog(unique) {
+		r.queuedSince = w.recoveryBegan
 	}
 }
 

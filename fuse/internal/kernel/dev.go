@@ -44,6 +44,7 @@ type Dev struct {
 	readBuffers sync.Pool // *readBuffer
 	replies     replyPool
 	reads       devReads
+	backlog     backlog
 	ended       chan struct{} // closed if the connection has ended or was handed over
 
 	mu          sync.Mutex
@@ -189,7 +190,7 @@ func (d *Dev) read(w *devWorker) []byte {
 	if !ok {
 		buf = new(readBuffer)
 	}
-	n, err := readRequest(d.fd, buf[readOffset:])
+	n, err := d.backlog.read(d.fd, buf[readOffset:])
 	request := buf[readOffset:][:n]
 	if w.buf = buf; n <= smallRequestBytes {
 		request, w.buf = append(w.small[:0], request...), nil

@@ -133,7 +133,11 @@ func Recover(cfg Config, fs FileSystem, keeperFD int, s DevState) (*Dev, error) 
 	}
 	defer conn.Close()
 	d, err := Reattach(cfg, fs, conn, s)
-	if err == nil && d.conn.Has(gofuse.CAP_HAS_RESEND) {
+	if err != nil {
+		return nil, err
+	}
+	d.backlog.open.Store(true)
+	if d.conn.Has(gofuse.CAP_HAS_RESEND) {
 		err = d.conn.notify(notifyResend)
 	}
 	return d, err
@@ -177,11 +181,4 @@ func (d *Dev) noteRefusal(request []byte) {
 		_, _ = binary.Decode(request, binary.LittleEndian, &h) // Every request has a header.
 		observer.Refused(&h)
 	}
-}
-
-// IsQueued reports whether the kernel has a request that no worker has read.
-func (d *Dev) IsQueued() bool {
-	fds := []unix.PollFd{{Fd: int32(d.fd), Events: unix.POLLIN}}
-	_, _ = unix.Poll(fds, 0) // After an error, no event is set.
-	return fds[0].Revents == unix.POLLIN
 }
