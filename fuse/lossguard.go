@@ -253,11 +253,16 @@ func isInClose(r *request) bool {
 	if r.pid == 0 {
 		return true
 	}
+	// A thread that was killed in read(2) shows the number 0, so each of its files would cost the
+	// whole timeout below.
+	if r.fs.threads.Exiting(r.pid) {
+		return false
+	}
 	// A read of /proc/TID/syscall waits while the thread is in exec(2), and so for this request.
 	result, deadline := make(chan bool, 1), time.Now().Add(syscallReadTimeout)
 	go func(tid uint32) {
 		if _, err := statusOf(tid, "syscall"); err != nil { // It needs the right to trace the thread.
-			result <- !r.fs.threads.Exiting(tid)
+			result <- true
 			return
 		}
 		number := 0
