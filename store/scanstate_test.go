@@ -24,13 +24,16 @@ func FuzzDecodeScanPositions(f *testing.F) {
 }
 
 func FuzzDecodeWriteRuns(f *testing.F) {
-	if n := len(encodeWriteRuns(make([]writeRun, maxWriteRuns))); n > maxHintBytes {
+	if n := len(encodeWriteRuns(make([]writeRun, maxWriteRuns))); n != maxWriteRunsBytes || lengthBytes+n > maxHintBytes {
 		f.Fatalf("the largest file has %d bytes", n)
 	}
 	b := encodeWriteRuns([]writeRun{{First: 1, PG: 2, Bytes: 3}})
 	f.Add(b)
 	f.Add(b[:len(b)-1])
 	f.Fuzz(func(t *testing.T, b []byte) {
+		if content, ok := unframe(b); ok && !bytes.HasPrefix(b[lengthBytes:], content) {
+			t.Errorf("%x has the content %x", b, content)
+		}
 		if runs, ok := decodeWriteRuns(b); ok && !bytes.Equal(encodeWriteRuns(runs), b) || !ok && runs != nil {
 			t.Errorf("%x decodes to %+v, %v", b, runs, ok)
 		}

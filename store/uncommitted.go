@@ -39,6 +39,9 @@ type writeRun struct {
 	Bytes int64
 }
 
+// maxWriteRunsBytes is the size of maxWriteRuns in a file.
+var maxWriteRunsBytes = len(encodeWriteRuns(nil)) + maxWriteRuns*binary.Size(writeRun{})
+
 func encodeWriteRuns(runs []writeRun) []byte {
 	b, _ := binary.Append([]byte(uncommittedFileHeader), binary.LittleEndian, runs) // fixed sizes
 	return binary.LittleEndian.AppendUint32(b, crc32.ChecksumIEEE(b))
@@ -65,12 +68,13 @@ type trackedRun struct {
 // those that an old table lacks. After a restart, the file explains the former. An old copy of the
 // file names only the writes that were in flight when it was made.
 type uncommittedWrites struct {
-	file      hintFile
+	file      reservedFile  // A server stops if its metadata disk is full, and needs the list afterwards.
 	tolerated int64         // see toleratedBytes
 	saveNow   chan struct{} // one token
 
 	// Only saveUncommittedOnce uses these.
 	stored  []byte // the file's content
+	written bool   // the last write has succeeded, so the file has its space
 	failing bool   // the last write has failed
 
 	mu        sync.Mutex
@@ -84,16 +88,17 @@ type uncommittedWrites struct {
 func (s *Store) loadUncommitted(id cfs.DeviceID, log *nvme.Log) (*uncommittedWrites, map[cfs.SessionID][]writeRun) {
 	tolerated := toleratedBytes(log.Stats())
 	u := &uncommittedWrites{
-		file: s.hintFile(log, ".uncommitted"), tolerated: tolerated, saveAfter: tolerated / negligibleShare,
+		file:      reservedFile{path: s.hintFile(log, ".uncommitted"), capacity: maxWriteRunsBytes},
+		tolerated: tolerated, saveAfter: tolerated / negligibleShare,
 		saveNow: make(chan struct{}, 1), open: map[cfs.SessionID]*trackedRun{},
 	}
-	content, found, err := u.file.read()
-	runs, ok := decodeWriteRuns(content)
-	if found && !ok {
+	content, err := u.file.read(func(b []byte) bool { _, ok := decodeWriteRuns(b); return ok })
+	if err != nil {
 		s.cfg.Logger.Warn("the list of uncommitted writes is damaged or unreadable; reclaim may ask for approval",
-			"device", id.String(), "path", string(u.file), "err", err)
+			"device", id.String(), "path", string(u.file.path), "err", err)
 	}
-	u.stored = content
+	runs, _ := decodeWriteRuns(content)
+	ask(u.saveNow) // This reserves the file's space before the disk can fill.
 	bySession := map[cfs.SessionID][]writeRun{}
 	for _, run := range runs {
 		u.runs = append(u.runs, &trackedRun{writeRun: run, fate: cfs.FatePending})
@@ -191,7 +196,7 @@ func (u *uncommittedWrites) beginSave(limit int64) []byte {
 // checkCommits drops a device's runs as they are committed, until ctx ends.
 func (s *Store) checkCommits(ctx context.Context, d *device) {
 	u := d.uncommitted
-	if u.file == "" {
+	if u.file.path == "" {
 		return
 	}
 	ctxtime.Every(ctx, commitCheckInterval, func(time.Time) {
@@ -237,15 +242,13 @@ func (s *Store) SaveUncommitted() {
 func (s *Store) saveUncommittedOnce(d *device) {
 	u := d.uncommitted
 	content := u.beginSave(d.guard.limit(d.log.Stats()))
-	if bytes.Equal(content, u.stored) {
+	if u.written && bytes.Equal(content, u.stored) {
 		return
 	}
 	err := u.file.write(content)
-	if err == nil {
-		u.stored = content
-	} else if !u.failing {
+	if err != nil && !u.failing {
 		s.cfg.Logger.Warn("cannot store the list of uncommitted writes; after a restart, reclaim may ask for approval",
 			"device", d.id.String(), "err", err)
 	}
-	u.failing = err != nil
+	u.stored, u.written, u.failing = content, err == nil, err != nil
 }

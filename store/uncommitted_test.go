@@ -2,7 +2,12 @@ package store_test
 
 import (
 	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
 	"os"
+	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -12,6 +17,8 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/ec"
+	"github.com/claudefs/claudefs/internal/hostfs"
+	"github.com/claudefs/claudefs/internal/sim/simfs"
 	"github.com/claudefs/claudefs/store"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -52,6 +59,15 @@ func (f *guardFixture) serve(dir string, use func(put func(cfs.StripeID)), lastP
 	f.store.SaveUncommitted()
 }
 
+// listCopies returns the paths of the two copies of the list of uncommitted writes.
+func listCopies(f *guardFixture, dir string) []string {
+	paths, _ := filepath.Glob(dir + "/*.uncommitted.[01]")
+	if len(paths) != 2 {
+		f.t.Fatalf("the list has the copies %q", paths)
+	}
+	return paths
+}
+
 func TestReclaimAfterRestartWithUncommittedShards(t *testing.T) {
 	const shards = 20
 	// start commits the even stripes of a session, and leaves the odd ones pending.
@@ -80,8 +96,45 @@ func TestReclaimAfterRestartWithUncommittedShards(t *testing.T) {
 			f.reclaim(shards/2, 0)
 			time.Sleep(30 * time.Second)
 		})
-		if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
-			t.Errorf("the data directory has %v, %v", left, err)
+		for _, path := range listCopies(f, dir) {
+			if b, err := os.ReadFile(path); err != nil || binary.LittleEndian.Uint32(b) != 0 {
+				t.Errorf("%s is not empty (%v)", path, err)
+			}
+		}
+	})
+	runInBubble(t, "the metadata disk was full", func(t *testing.T) {
+		const dir = "/metadata"
+		f, disk := newGuardFixture(t, 0), simfs.New(dir, 1<<30)
+		defer hostfs.Mount(dir, disk)()
+		f.table.floors[1] = 0
+		f.serve(dir+"/scrub", func(put func(cfs.StripeID)) {
+			synctest.Wait()
+			disk.Fill(0)
+			for i := range shards {
+				put(guardStripe(i))
+			}
+		})
+		f.serve(dir+"/scrub", func(func(cfs.StripeID)) { f.reclaim(shards, 0) })
+	})
+	for damaged := range 2 {
+		runInBubble(t, fmt.Sprint("a crash has torn copy ", damaged), func(t *testing.T) {
+			f, dir := start(t)
+			f.must(os.WriteFile(listCopies(f, dir)[damaged], []byte("\x04\x00\x00\x00torn"), 0o600))
+			f.serve(dir, func(func(cfs.StripeID)) { f.reclaim(shards, 0) })
+		})
+	}
+	runInBubble(t, "release 0.6.0 has stored the list", func(t *testing.T) {
+		f, dir := start(t)
+		copies := listCopies(f, dir)
+		b, err := os.ReadFile(copies[0])
+		f.must(err)
+		old := strings.TrimSuffix(copies[0], ".0")
+		f.must(errors.Join(os.WriteFile(old, b[4:][:binary.LittleEndian.Uint32(b)], 0o600), os.Remove(copies[0]), os.Remove(copies[1])))
+		for range 2 {
+			f.serve(dir, func(func(cfs.StripeID)) { f.reclaim(shards, 0) })
+		}
+		if _, err := os.Stat(old); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("the old file remains (%v)", err)
 		}
 	})
 	runInBubble(t, "puts have arrived during the stop", func(t *testing.T) {
