@@ -2,10 +2,10 @@ package fuse
 
 import (
 	"hash/crc32"
-	"sync"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/procjobs"
 	"github.com/claudefs/claudefs/internal/fusehost"
 	"github.com/claudefs/claudefs/internal/loss"
 	"github.com/claudefs/claudefs/internal/top"
@@ -79,7 +79,7 @@ type jobCache struct {
 	counters *top.Jobs // nil without a client
 	patterns top.JobPatterns
 	callers  callerCache
-	origins  originCache
+	origins  procjobs.Memo[originKey, loss.Origin]
 }
 
 // identify returns a thread as a writer without a user, given its control groups.
@@ -113,10 +113,10 @@ func (c *jobCache) withLineage(w loss.Writer, tid uint32, u cfs.User) loss.Origi
 
 // originOf returns the origin of a thread that acts as a user.
 func (c *jobCache) originOf(tid uint32, u cfs.User, ticks uint64) loss.Origin {
-	return c.origins.get(originKey{tid, u, ticks}, func() loss.Origin {
+	return c.origins.Get(originKey{tid, u, ticks}, func() (loss.Origin, bool) {
 		a := c.source.Ancestor(tid, ticks)
 		if a.PID == 0 {
-			return loss.Origin{}
+			return loss.Origin{}, true
 		}
 		w := c.identify(a.PID, string(c.source.ControlGroups(a.PID)))
 		if w.Group == 0 { // It has exited since it was found, so the thread is an orphan now.
@@ -129,38 +129,14 @@ func (c *jobCache) originOf(tid uint32, u cfs.User, ticks uint64) loss.Origin {
 		}
 		o := c.withLineage(w, a.PID, user)
 		o.Adopted = a.Adopted
-		return o
+		return o, true
 	})
-}
-
-// originCache remembers the origins of threads for a moment. The zero value is empty.
-type originCache struct {
-	mu      sync.Mutex
-	since   time.Time
-	origins map[originKey]loss.Origin
 }
 
 type originKey struct {
 	tid   uint32
 	user  cfs.User
 	ticks uint64
-}
-
-// get returns a thread's origin. It calls find, with no lock held, if that is not cached.
-func (c *originCache) get(key originKey, find func() loss.Origin) loss.Origin {
-	c.mu.Lock()
-	if len(c.origins) >= maxCachedThreads || time.Since(c.since) > threadCacheTTL {
-		c.origins, c.since = map[originKey]loss.Origin{}, time.Now()
-	}
-	origin, ok := c.origins[key]
-	c.mu.Unlock()
-	if !ok {
-		origin = find()
-		c.mu.Lock()
-		c.origins[key] = origin
-		c.mu.Unlock()
-	}
-	return origin
 }
 
 // noteOpener records who has opened a new handle. Only a writer's control group matters.

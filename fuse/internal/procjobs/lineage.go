@@ -6,17 +6,9 @@ import (
 	"path"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/claudefs/claudefs/internal/fusehost"
 	"github.com/claudefs/claudefs/internal/loss"
-)
-
-const (
-	// maxSiblingKeys and siblingTTL bound a siblingCache. A process ID is not reused so soon.
-	maxSiblingKeys = 4096
-	siblingTTL     = time.Second
 )
 
 var (
@@ -34,17 +26,9 @@ func (h *Host) Lineage(tid uint32) fusehost.Lineage {
 	}
 	// A shell or a build starts many short processes, which would all walk the same line.
 	key := siblingKey{self.parent, self.session, self.uids, self.isSwitcher()}
-	l := h.siblings.get(key, func() (fusehost.Lineage, bool) { return h.findShell(self) })
+	l := h.siblings.Get(key, func() (fusehost.Lineage, bool) { return h.findShell(self) })
 	l.Role = self.role()
 	return l
-}
-
-// siblingCache has the lineages of the processes that have just been examined. The zero value is
-// empty.
-type siblingCache struct {
-	mu    sync.Mutex
-	since time.Time
-	found map[siblingKey]fusehost.Lineage
 }
 
 // siblingKey is all of a process that its shell depends on, apart from its control group.
@@ -52,26 +36,6 @@ type siblingKey struct {
 	parent, session uint32
 	uids            [4]uint32
 	isSwitcher      bool
-}
-
-// get calls find, with no lock held, unless the result is cached.
-func (c *siblingCache) get(key siblingKey, find func() (l fusehost.Lineage, isShared bool)) fusehost.Lineage {
-	c.mu.Lock()
-	if len(c.found) >= maxSiblingKeys || time.Since(c.since) > siblingTTL {
-		c.found, c.since = map[siblingKey]fusehost.Lineage{}, time.Now()
-	}
-	l, ok := c.found[key]
-	c.mu.Unlock()
-	if ok {
-		return l
-	}
-	l, isShared := find()
-	if isShared {
-		c.mu.Lock()
-		c.found[key] = l
-		c.mu.Unlock()
-	}
-	return l
 }
 
 // findShell follows a process's parents for as long as each has run its child as a part of its own

@@ -19,7 +19,7 @@ const (
 // Host implements fusehost.Jobs for this machine. The zero value is ready for use.
 type Host struct {
 	hierarchies hierarchies
-	siblings    siblingCache
+	siblings    Memo[siblingKey, fusehost.Lineage]
 }
 
 // ControlGroups implements fusehost.Jobs.
