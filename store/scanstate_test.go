@@ -24,7 +24,7 @@ func FuzzDecodeScanPositions(f *testing.F) {
 }
 
 func FuzzDecodeWriteRuns(f *testing.F) {
-	if n := len(encodeWriteRuns(make([]writeRun, maxWriteRuns))); n != maxWriteRunsBytes || lengthBytes+n > maxHintBytes {
+	if n := len(encodeWriteRuns(make([]writeRun, maxWriteRuns))); n != maxWriteRunsBytes() || lengthBytes+n > maxHintBytes {
 		f.Fatalf("the largest file has %d bytes", n)
 	}
 	b := encodeWriteRuns([]writeRun{{First: 1, PG: 2, Bytes: 3}})

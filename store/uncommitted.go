@@ -39,8 +39,8 @@ type writeRun struct {
 	Bytes int64
 }
 
-// maxWriteRunsBytes is the size of maxWriteRuns in a file.
-var maxWriteRunsBytes = len(encodeWriteRuns(nil)) + maxWriteRuns*binary.Size(writeRun{})
+// maxWriteRunsBytes returns the size of maxWriteRuns in a file.
+func maxWriteRunsBytes() int { return len(encodeWriteRuns(nil)) + maxWriteRuns*binary.Size(writeRun{}) }
 
 func encodeWriteRuns(runs []writeRun) []byte {
 	b, _ := binary.Append([]byte(uncommittedFileHeader), binary.LittleEndian, runs) // fixed sizes
@@ -68,7 +68,7 @@ type trackedRun struct {
 // those that an old table lacks. After a restart, the file explains the former. An old copy of the
 // file names only the writes that were in flight when it was made.
 type uncommittedWrites struct {
-	file      reservedFile  // A server stops if its metadata disk is full, and needs the list afterwards.
+	file      reservedFile  // A server needs it after a stop on a full metadata disk.
 	tolerated int64         // see toleratedBytes
 	saveNow   chan struct{} // one token
 
@@ -88,7 +88,7 @@ type uncommittedWrites struct {
 func (s *Store) loadUncommitted(id cfs.DeviceID, log *nvme.Log) (*uncommittedWrites, map[cfs.SessionID][]writeRun) {
 	tolerated := toleratedBytes(log.Stats())
 	u := &uncommittedWrites{
-		file:      reservedFile{path: s.hintFile(log, ".uncommitted"), capacity: maxWriteRunsBytes},
+		file:      reservedFile{path: s.hintFile(log, ".uncommitted"), capacity: maxWriteRunsBytes()},
 		tolerated: tolerated, saveAfter: tolerated / negligibleShare,
 		saveNow: make(chan struct{}, 1), open: map[cfs.SessionID]*trackedRun{},
 	}
