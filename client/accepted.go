@@ -40,6 +40,7 @@ func (n *inode) acceptWrite(at *spot) bool {
 	if n.errs.count != at.errors {
 		return false
 	}
+	// The record follows from the acceptance, so that comes first, and is undone if the log is full.
 	before := n.accepted
 	n.accepted.accept(&n.dirty)
 	if !n.isRecordedLocked() {
@@ -84,6 +85,7 @@ func (n *inode) loseLocked(err error) {
 		// The ledger comes before the barriers, so that a later change meets either the one or the other.
 		n.dropLocked(kind, nil, 0, err)
 	}
+	// No program relies on such data, so the changes of names that wait behind it may go on.
 	if !wasAccepted || n.c.meansDeleted(err) || n.isDiscardedLocked() {
 		err = nil
 	}

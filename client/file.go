@@ -197,6 +197,7 @@ func (f *File) finishWrite(ctx context.Context, at *spot) error {
 	case isSync && !at.from.Deferred:
 		return cmp.Or(f.Sync(ctx), f.n.errorDuring(at))
 	case isSync || at.isContended():
+		// The bytes must be durable, or visible to the file's other clients, when the call returns.
 	case at.from.Deferred && !at.awaited:
 		if f.n.acceptWrite(at) {
 			return f.commitStores(ctx, at)

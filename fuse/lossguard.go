@@ -232,6 +232,7 @@ func (g *lossGuard) noteFailure(r *request, err error, errno syscall.Errno) {
 	reportsWriteBack := r.op == opWrite || r.op == opFlush || r.op == opFsync
 	switch {
 	case r.caller().isOnBehalfOfNobody(), errno != syscall.EIO && !reportsWriteBack:
+		// No program gets this error, or it is an ordinary one such as ENOENT.
 	case r.op == opFlush:
 		if !isInClose(r) {
 			return
@@ -242,7 +243,7 @@ func (g *lossGuard) noteFailure(r *request, err error, errno syscall.Errno) {
 		}
 		// Without /proc/TID/syscall this may be an exec(2), which the search for an origin waits for.
 		g.b.ledger.NoteFailure(loss.Process{Of: r.caller().Writer()})
-	case r.pid == 0 || !r.fs.threads.Dying(r.pid):
+	case r.pid == 0 || !r.fs.threads.Dying(r.pid): // A killed thread never returns to its program.
 		g.b.ledger.NoteFailure(r.caller())
 	}
 }

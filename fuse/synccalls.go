@@ -159,6 +159,7 @@ func (c *syncCalls) watch(call *syncCall) error {
 		if call.moved.Swap(false) {
 			progressed = time.Now()
 		}
+		// The timeout counts from the last progress, so a long commit that moves is not cut short.
 		switch {
 		case call.timeout > 0 && time.Since(progressed) >= call.timeout:
 			return errSyncTimedOut

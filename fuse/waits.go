@@ -76,6 +76,7 @@ func (w *callWaits) noteReply(r *request, waited bool, took time.Duration) {
 	case last != nil && took < watchAfter:
 		// A thread that keeps looking names up would otherwise seem to be in one call for ever.
 	case waited || !r.queuedSince.IsZero():
+		// A path has several components, and the call began with the first of them.
 		slot.Store(&threadWait{r.thread, w.callBegan(r), r.start.Add(took)})
 	}
 }

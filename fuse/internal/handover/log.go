@@ -235,7 +235,7 @@ func (l *Log) addDetailed(r record, details ...record) (slot Slot) {
 			details[i].Arg = uint32(slot)
 			detail := l.addLocked(details[i])
 			l.details[slot] = append(l.details[slot], detail)
-			if detail == 0 {
+			if detail == 0 { // The log is full, and half a record would name the wrong job.
 				l.removeLocked(slot)
 				slot = 0
 			}
