@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/identity"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -58,8 +59,23 @@ func (c *Cluster) giveAuthority() error {
 	return nil
 }
 
-// Token makes a token by one of the nodes that run.
+// Token creates a token. It waits for a leader, and for a new cluster to record its CA, which may
+// happen after the cluster has become usable.
 func (c *Cluster) Token(ctx context.Context, role cfs.Role, ttl time.Duration) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.spec.StartTimeout)
+	defer cancel()
+	for {
+		token, err := c.tokenFromAny(ctx, role, ttl)
+		kind := cfs.KindOf(err)
+		mayPass := kind == cfs.Unavailable || kind == cfs.NotLeader || kind == cfs.Timeout
+		if err == nil || !mayPass || ctxtime.Sleep(ctx, usablePoll) != nil {
+			return token, err
+		}
+	}
+}
+
+// tokenFromAny asks each running node once.
+func (c *Cluster) tokenFromAny(ctx context.Context, role cfs.Role, ttl time.Duration) (string, error) {
 	const op = "create a token"
 	last := cfs.Errorf(op, cfs.Unavailable, "no node is running")
 	for _, n := range c.st.Nodes {

@@ -46,12 +46,7 @@ func (b *metaBench) tlsTurns(ctx context.Context) ([]turn, error) {
 
 // enrol obtains a client certificate, stores it in dir and returns the TLS settings that use it.
 func (v *voterSet) enrol(ctx context.Context, dir string) (*wire.TLS, error) {
-	var token string
-	// This fails until the new cluster has recorded its certificate authority.
-	err := poll(ctx, "create a token", stateTimeout, func() (ok bool, err error) {
-		token, err = v.Token(ctx, cfs.RoleClient, time.Minute)
-		return err == nil, err
-	})
+	token, err := v.Token(ctx, cfs.RoleClient, time.Minute)
 	if err != nil {
 		return nil, err
 	}

@@ -4,7 +4,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/identity"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/test/internal/harness"
@@ -60,5 +63,16 @@ func TestEnrolCommand(t *testing.T) {
 		if out := done(t, "admin", "enrol", "--identity-dir", dir, "--server", socket); !strings.HasPrefix(out, "monitor ") || serialIn(t, dir) == before {
 			t.Errorf("the monitor certificate was not renewed at %s: %s", socket, out)
 		}
+	}
+}
+
+// The launcher asks for a token as soon as its cluster is up, perhaps during an election.
+func TestLauncherWaitsForAToken(t *testing.T) {
+	c := harness.Start(t, func(s *cluster.Spec) { s.Devices, s.TLS = 1, true })
+	leader, err := c.WaitLeader(t.Context())
+	must(t, err)
+	must(t, c.Kill(leader))
+	if token, err := c.Token(t.Context(), cfs.RoleClient, time.Minute); err != nil || token == "" {
+		t.Errorf("Token() = %q, %v during an election", token, err)
 	}
 }
