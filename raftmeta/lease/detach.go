@@ -15,9 +15,12 @@ func (h *hold) detached() bool {
 func (h *hold) live() bool { return !h.gone && !h.detached() }
 
 // void ends all leases of a session, and the recalls that expire with them.
-func (t *Table) void(s *session) {
+func (t *Table) void(s *session) { t.voidExceptShares(s, t.seq+1) }
+
+// voidExceptShares is like void, but keeps the Shares from a value of Table.seq on.
+func (t *Table) voidExceptShares(s *session, since uint64) {
 	t.seq++
-	s.voidedAt = t.seq
+	s.voidedAt, s.sharesVoidedAt = t.seq, max(s.sharesVoidedAt, since)
 	leases, count := s.leaseAges, len(s.leases)
 	s.leases, s.leaseAges, s.snapshotLeases = map[*entry]*hold{}, ageList{}, nil
 	t.sweepRecalls(s)
@@ -40,10 +43,15 @@ func (t *Table) sweepRecords(list ageList, count int) {
 
 // obsolete reports whether the session need no longer answer r.
 func (r *Recall) obsolete() bool {
-	if r.lapses() {
-		return r.s.ended || r.seq < r.s.voidedAt
+	switch {
+	case r.s.ended:
+		return true
+	case !r.lapses():
+		return r.seq < r.s.absentAt
+	case r.Key.Kind == Share:
+		return r.seq < r.s.sharesVoidedAt
 	}
-	return r.s.ended || r.seq < r.s.absentAt
+	return r.seq < r.s.voidedAt
 }
 
 // sweepRecalls ends the obsolete recalls of a session.

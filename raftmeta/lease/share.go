@@ -165,6 +165,8 @@ func (o *opener) tell(s *session) {
 		o.w.Shared = o.w.Shared || s.opens[o.e] == nil // It is unknown.
 		if s.adopted {
 			t.lapse(s)
+		} else {
+			s.missedShare = true
 		}
 	}
 }

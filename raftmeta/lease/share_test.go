@@ -137,3 +137,54 @@ func TestUnopened(t *testing.T) {
 		t.Error("it stays open")
 	}
 }
+
+// readerInNewEpoch returns a table in which session 1 reads a file, and has been given an epoch
+// that it has not adopted yet. Session 2 is about to open the file for writing.
+func readerInNewEpoch(i cfs.Ino) (tab *Table, epoch uint64) {
+	tab = NewTable(Config{Term: 1, LeaseTime: testLease, ShareTime: 9 * time.Second, AskAgain: time.Second, MaxKeys: 10, MaxAll: 10, MaxOpens: 10})
+	tab.AddSession(1, true)
+	tab.AddSession(2, true)
+	epoch, _ = tab.Beat(1, 0, nil, 0, 0, 0)
+	tab.Beat(1, epoch, []cfs.Ino{i}, 0, 0, 0)
+	tab.renew(tab.sessions[1])
+	return tab, tab.sessions[1].epoch
+}
+
+// A session caches pages from when it learns of an epoch, which is before the leader knows that.
+func TestShareOutlastsAdoption(t *testing.T) {
+	const i = cfs.Ino(7)
+	tab, epoch := readerInNewEpoch(i)
+	var w Wait
+	tab.Opening(&w, 2, i, true, 0)
+	tab.Beat(1, epoch, []cfs.Ino{i}, 0, 0, 0)
+	due, _ := tab.Due(1, nil, 10, 0)
+	if len(due) != 1 || due[0].Key.Kind != Share || !w.Waiting() {
+		t.Fatalf("recalls %v, and the open waits: %v; want one Share that it waits for", due, w.Waiting())
+	}
+	tab.Ack(1, due[0].ID, StaysOpen, nil)
+	if w.Waiting() {
+		t.Error("the open still waits after the answer")
+	}
+}
+
+func TestMissedShareStartsOneMoreEpoch(t *testing.T) {
+	const i, now = cfs.Ino(7), 2 * testLease
+	tab, epoch := readerInNewEpoch(i)
+	var first, second Wait
+	tab.Opening(&first, 2, i, true, now)
+	if first.Waiting() {
+		t.Fatal("the open waits for a session whose leases have expired")
+	}
+	next, _ := tab.Beat(1, epoch, []cfs.Ino{i}, 0, now, now)
+	if next == epoch {
+		t.Fatal("the session goes on in an epoch in which it has missed a writer")
+	}
+	// Further opens must not keep the session from ever getting leases.
+	tab.Opening(&second, 2, i, true, now)
+	if !second.Waiting() {
+		t.Error("the next open does not wait for the session")
+	}
+	if last, _ := tab.Beat(1, next, []cfs.Ino{i}, 0, now, now); last != next {
+		t.Errorf("the epoch changed again, from %d to %d", next, last)
+	}
+}

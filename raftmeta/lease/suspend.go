@@ -47,6 +47,7 @@ func (t *Table) Suspend(id cfs.SessionID, written []cfs.Ino, complete bool) {
 	s.suspended = true
 	t.void(s)
 	t.renew(s)
+	s.missedShare = true // Without their records, no open of its files waits for it.
 	t.sweepOpens(s, t.seq, func(h *hold) {
 		if h.writes {
 			h.setActive(true)

@@ -140,6 +140,8 @@ type session struct {
 	absent         bool // see SetAbsent
 	openList       openList
 	lazyTimes      bool
+	// missedShare is set if an open has not waited for the session since its epoch began.
+	missedShare bool
 
 	leaseAges, openAges ageList
 	written             map[cfs.Ino]struct{} // the open records with hold.writes
@@ -148,6 +150,7 @@ type session struct {
 	// See detach.go.
 	ended              bool
 	voidedAt, absentAt uint64  // Table.seq when its leases last ended, and its last absence began
+	sharesVoidedAt     uint64  // replaces voidedAt for recalls of kind Share
 	unswept            *Recall // the first recall that may be obsolete
 	sweeping           bool    // a job advances unswept
 	passes             []openPass
@@ -299,9 +302,15 @@ func (t *Table) Beat(id cfs.SessionID, epoch uint64, opens []cfs.Ino, written in
 	}
 	t.endList(s)
 	t.adopt(s)
-	if t.overdue(s, now) || t.needsList(s) {
+	switch {
+	case t.overdue(s, now) || t.needsList(s):
 		t.renew(s)
-	} else {
+	case s.missedShare:
+		// The session may have learned of its epoch before that open, and cached pages without a
+		// lease. Another epoch makes it compare them. The extension makes opens wait meanwhile.
+		s.extend(arrived)
+		t.renew(s)
+	default:
 		s.extend(arrived)
 	}
 	t.audit()
@@ -311,7 +320,9 @@ func (t *Table) Beat(id cfs.SessionID, epoch uint64, opens []cfs.Ino, written in
 // adopt notes that the session knows its epoch, and so has dropped what came before.
 func (t *Table) adopt(s *session) {
 	if !s.adopted {
-		t.void(s)
+		// The session has been using this epoch since it learned of it, so it must still get the
+		// Shares of that time: nothing else drops the pages that it has cached without a lease.
+		t.voidExceptShares(s, s.openList.since)
 		s.adopted = true
 	}
 }
@@ -319,7 +330,7 @@ func (t *Table) adopt(s *session) {
 // renew gives the session a new epoch, under which it has no lease yet.
 func (t *Table) renew(s *session) {
 	s.stopRenewal()
-	s.epoch, s.adopted = t.next(), false
+	s.epoch, s.adopted, s.missedShare = t.next(), false, false
 	s.shed.cancel()
 	s.openList = openList{due: true, since: t.seq, earlier: min(len(s.opens), t.cfg.MaxKeys+t.cfg.MaxOpens)}
 	s.wake()
