@@ -83,7 +83,7 @@ base=${0%/df} which=()
 df "$@" "${which[@]}" | sed 's/ fuse[.]cfs / fuse     /'
 END
 chmod +x "$base/df"
-options="-o tls=off${XFSTESTS_OPTIONS:+,$XFSTESTS_OPTIONS}"
+options="-o tls=off,allow_suid,allow_dev${XFSTESTS_OPTIONS:+,$XFSTESTS_OPTIONS}"
 cat >"$base/config" <<END
 export FSTYP=fuse FUSE_SUBTYP=.cfs DF_PROG="$base/df -T -P"
 export TEST_DEV=$(address "$base/c") TEST_DIR=$base/test

@@ -84,7 +84,7 @@ minute recovers the mount in place. Neither works for a mount with --transport u
 	cli.GroupFlags(cmd, mountFlagGroups)
 	fl := cmd.Flags()
 	f.add(fl)
-	options := fl.StringP("options", "o", "", "mount(8) options: ro,sync,dirsync,noatime,noexec,suid,dev,allow_other,idmap,stream,uid=N,gid=N, or a flag in the form cache_ttl=1s")
+	options := fl.StringP("options", "o", "", "mount(8) options: ro,sync,dirsync,noatime,noexec,allow_suid,allow_dev,allow_other,idmap,stream,uid=N,gid=N, or a flag in the form cache_ttl=1s")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if !f.Takeover {
 			return f.identity.Discover(fl.Lookup("server"), f.ClusterID)

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -66,10 +65,6 @@ func newMountHelper() *cobra.Command {
 		servers, path, err := mountspec.ParseSource(args[0])
 		if err != nil {
 			return err
-		}
-		// mount(8) tells of nosuid and nodev, and not of their opposites: these are what is so by default.
-		if os.Geteuid() == 0 {
-			*options = "suid,dev," + *options
 		}
 		if slices.Contains(strings.Split(*options, ","), "remount") {
 			return remount(args[1], *options)

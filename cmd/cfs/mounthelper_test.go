@@ -162,14 +162,20 @@ ln -s $bin/cfs /sbin/umount.fuse.cfs
 fstab=/sbin/fstab
 shows() { findmnt -n -o SOURCE,FSTYPE --mountpoint $point; df --output=source $point | tail -n 1; findmnt -n -o VFS-OPTIONS --mountpoint $point; }
 fails() { if "$@" 2>/sbin/err; then echo "succeeded"; else echo "status $?"; fi; cat /sbin/err; }
-echo "$addr:/ $point fuse.cfs _netdev,nofail,x-test=1,noatime,nosuid,tls=off,cluster_id=test 0 0" >$fstab
+echo "$addr:/ $point fuse.cfs _netdev,nofail,x-test=1,noatime,defaults,tls=off,cluster_id=test 0 0" >$fstab
 mount -T $fstab $point
 shows
+mount -T $fstab -o remount $point
+findmnt -n -o VFS-OPTIONS --mountpoint $point
 mkdir -p $point/a/b; echo deep >$point/a/b/c
 umount $point
 ls $point
-mount -t fuse.cfs $addr,$addr:/a/b/ $point -o ro,noexec,suid,dev,uid=7,gid=8,tls=off
+mount -t fuse.cfs $addr,$addr:/a/b/ $point -o ro,noexec,allow_suid,allow_dev,uid=7,gid=8,tls=off
 shows
+mount -o remount,ro $point
+findmnt -n -o VFS-OPTIONS --mountpoint $point
+mount -o remount,allow_suid,nosuid $point
+findmnt -n -o VFS-OPTIONS --mountpoint $point
 cat $point/c; stat -c %u:%g $point/c
 fails touch $point/new
 fails umount --no-canonicalize $point/c
@@ -185,7 +191,7 @@ mount -t fuse.cfs $addr:/a $point -o tls=off,noexec
 mount -o remount,ro $point
 findmnt -n -o VFS-OPTIONS,FS-OPTIONS --mountpoint $point
 fails touch $point/new
-mount -o remount,rw,nosuid $point
+mount -o remount,rw,dev,allow_dev $point
 findmnt -n -o VFS-OPTIONS,FS-OPTIONS --mountpoint $point
 touch $point/new
 exec 3>>$point/new
@@ -198,8 +204,8 @@ echo done
 `
 	got := strings.ReplaceAll(inNamespaces(t, script, filepath.Dir(testkit.Install(t, "cfs")), s.addr, point), s.addr, "ADDR")
 	sameLines(t, got, []string{
-		"ADDR:/ fuse.cfs", "ADDR:/", "rw,nosuid,noatime",
-		"ADDR,ADDR:/a/b/ fuse.cfs", "ADDR,ADDR:/a/b/", "ro,noexec,relatime", // what mount(8) strips is the default
+		"ADDR:/ fuse.cfs", "ADDR:/", "rw,nosuid,nodev,noatime", "rw,nosuid,nodev,noatime",
+		"ADDR,ADDR:/a/b/ fuse.cfs", "ADDR,ADDR:/a/b/", "ro,noexec,relatime", "ro,noexec,relatime", "ro,nosuid,noexec,relatime",
 		"deep", "7:8",
 		"status 1", "*Read-only file system",
 		"status *", "*not mounted*",
@@ -208,7 +214,7 @@ echo done
 		"status 32", "mount.fuse.cfs: directory /a/b/c of the cluster: not a directory",
 		"status 1", "mount.fuse.cfs: source nowhere: want HOST[:PORT][,HOST[:PORT]..]:/[PATH]",
 		"b",
-		"ro,noexec,relatime ro,*", "status 1", "*Read-only file system",
+		"ro,nosuid,nodev,noexec,relatime ro,*", "status 1", "*Read-only file system",
 		"rw,nosuid,noexec,relatime rw,*",
 		"status 32", "mount.fuse.cfs: remount *busy*",
 		"status 32", "mount.fuse.cfs: remount *not a ClaudeFS mount point",

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/cmd/internal/mountspec"
 	"github.com/claudefs/claudefs/fuse"
+	"github.com/claudefs/claudefs/internal/mountinfo"
 )
 
 // Options of mount(8), after -o and in the fourth column of fstab, are of four sorts: those of the table here; uid=
@@ -40,6 +42,24 @@ var plainOptions = map[string]func(*fuse.Options){
 	"idmap":       func(o *fuse.Options) { o.IDMap = true },
 }
 
+// enablingOptions stand for suid and dev, which mount(8) does not pass on.
+var enablingOptions = map[string]string{"allow_suid": "suid", "allow_dev": "dev"}
+
+// splitOptions returns the options in a list, with enablingOptions replaced. mount(8) moves nosuid
+// and nodev to the front, so those win wherever they stand.
+func splitOptions(text string) []string {
+	words := mountspec.SplitOptions(text)
+	for i, word := range words {
+		plain, enables := enablingOptions[word]
+		if enables && slices.Contains(words, "no"+plain) {
+			words[i] = "no" + plain
+		} else if enables {
+			words[i] = plain
+		}
+	}
+	return words
+}
+
 // otherOptions concern mount(8), systemd and fsck(8), or ask for what is so anyway.
 var otherOptions = []string{
 	"defaults", "_netdev", "auto", "noauto", "nofail", "user", "nouser", "users", "nousers", "owner", "noowner", "group",
@@ -59,7 +79,7 @@ func (f *mountFlags) apply(fl *pflag.FlagSet, text string, sloppy bool) error {
 	if strings.Count(text, `"`)%2 != 0 {
 		return cli.Usage("options", "missing closing quote")
 	}
-	for _, word := range mountspec.SplitOptions(text) {
+	for _, word := range splitOptions(text) {
 		name, value, valued := strings.Cut(word, "=")
 		if slices.Contains(otherOptions, name) || strings.HasPrefix(name, "x-") || strings.HasPrefix(name, "X-") {
 			continue
@@ -80,8 +100,11 @@ func (f *mountFlags) apply(fl *pflag.FlagSet, text string, sloppy bool) error {
 // remount changes what the kernel keeps of a mount, and nothing of its daemon: mount(8) tells of all options that the mount has,
 // the kernel's own among them, so that those that would be new are not known from them.
 func remount(point, text string) error {
-	var o fuse.Options
-	for _, name := range mountspec.SplitOptions(text) {
+	// mount(8) names suid and dev neither if the mount has them nor if it lacks them, so they stay.
+	// Remount explains a mount point that cannot be found.
+	m, _, _ := mountinfo.At(point)
+	o := fuse.Options{Suid: m.Suid, Dev: m.Devices}
+	for _, name := range splitOptions(text) {
 		if set := plainOptions[name]; set != nil {
 			set(&o)
 		}
@@ -91,7 +114,7 @@ func remount(point, text string) error {
 
 // applyOne takes one option over, if it is known.
 func (f *mountFlags) applyOne(fl *pflag.FlagSet, name, value string, valued bool) (known bool, err error) {
-	if set := plainOptions[name]; set != nil {
+	if set := plainOptions[cmp.Or(enablingOptions[name], name)]; set != nil {
 		if valued {
 			return true, cli.Usage("option "+name, "takes no value")
 		}

@@ -21,6 +21,8 @@ type Mount struct {
 	SuperOptions string // comma-separated
 	Root         string // the mounted directory of the file system; "/" except for a bind mount
 	ReadOnly     bool   // this mount is, whatever the file system's other mounts are
+	Suid         bool   // it obeys set-ID bits and file capabilities
+	Devices      bool   // it lets device nodes be opened
 }
 
 // IsFUSE reports whether a FUSE daemon serves the mount.
@@ -79,10 +81,12 @@ func parse(text []byte) []Mount {
 			continue
 		}
 		for _, in := range infos {
+			options := strings.Split(in.Options, ",")
 			mounts = append(mounts, Mount{
 				ID: in.ID, Dev: fmt.Sprintf("%d:%d", in.Major, in.Minor), Point: in.Mountpoint,
 				Type: in.FSType, Source: in.Source, SuperOptions: in.VFSOptions, Root: in.Root,
-				ReadOnly: slices.Contains(strings.Split(in.Options, ","), "ro"),
+				ReadOnly: slices.Contains(options, "ro"),
+				Suid:     !slices.Contains(options, "nosuid"), Devices: !slices.Contains(options, "nodev"),
 			})
 		}
 	}

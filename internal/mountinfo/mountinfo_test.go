@@ -20,13 +20,13 @@ func TestParse(t *testing.T) {
 		"96 22 0:48 / /no\u00a0break rw - fuse.cfs a:1 rw",
 	}, "\n")
 	want := []Mount{
-		{22, "252:0", "/", "ext4", "/dev/vda", "rw", "/", false},
-		{90, "0:42", "/overlay", "overlay", "overlay", longOptions, "/", false},
-		{91, "0:43", "/a b\tc\nd\\040", "fuse.cfs", "a:1,b:2", "rw,user_id=0", "/", false},
-		{93, "0:45", "/tags", "fuse.x", `src\y`, "rw", "/", true},
-		{94, "0:46", "/no-source", "tmpfs", "", "rw", "/", false},
-		{95, "0:47", "/space-in-options", "9p", "drvfs", `rw,path=C:\Program`, "/", false},
-		{96, "0:48", "/no\u00a0break", "fuse.cfs", "a:1", "rw", "/", false},
+		{22, "252:0", "/", "ext4", "/dev/vda", "rw", "/", false, true, true},
+		{90, "0:42", "/overlay", "overlay", "overlay", longOptions, "/", false, true, true},
+		{91, "0:43", "/a b\tc\nd\\040", "fuse.cfs", "a:1,b:2", "rw,user_id=0", "/", false, false, true},
+		{93, "0:45", "/tags", "fuse.x", `src\y`, "rw", "/", true, true, false},
+		{94, "0:46", "/no-source", "tmpfs", "", "rw", "/", false, true, true},
+		{95, "0:47", "/space-in-options", "9p", "drvfs", `rw,path=C:\Program`, "/", false, true, true},
+		{96, "0:48", "/no\u00a0break", "fuse.cfs", "a:1", "rw", "/", false, true, true},
 	}
 	if got := parse([]byte(text)); !slices.Equal(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)

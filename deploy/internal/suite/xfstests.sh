@@ -35,7 +35,7 @@ chmod +x "$base/df"
 cat >"$base/config" <<END
 export FSTYP=fuse FUSE_SUBTYP=.cfs DF_PROG="$base/df -T -P" RESULT_BASE=$base/results
 export TEST_DEV=$source/test TEST_DIR=$base/test SCRATCH_DEV=$source/scratch SCRATCH_MNT=$base/scratch
-export MOUNT_OPTIONS="-o identity_dir=$identity" TEST_FS_MOUNT_OPTS="-o identity_dir=$identity"
+export MOUNT_OPTIONS="-o allow_suid,allow_dev,identity_dir=$identity" TEST_FS_MOUNT_OPTS="-o allow_suid,allow_dev,identity_dir=$identity"
 END
 HOST_OPTIONS=$base/config ./check "$@" || true # the caller judges check.log
 umount "$base/test" "$base/scratch" 2>/dev/null || true

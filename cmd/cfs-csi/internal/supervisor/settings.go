@@ -99,7 +99,7 @@ func (s settings) cacheDirOf(number int) string {
 // fixedOptions are the options that affect mountkeep.Settings.
 var fixedOptions = []string{
 	"ro", "rw", "noatime", "atime", "relatime", "strictatime", "sync", "async", "dirsync", "nosymfollow", "symfollow",
-	"noexec", "exec", "suid", "nosuid", "dev", "nodev", "allow_other", "idmap", "uid", "gid", "context", "fscontext",
+	"noexec", "exec", "suid", "nosuid", "dev", "nodev", "allow_suid", "allow_dev", "allow_other", "idmap", "uid", "gid", "context", "fscontext",
 	"defcontext", "rootcontext", "read_ahead", "max_background", "coherence", "write_passthrough",
 }
 
