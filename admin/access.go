@@ -15,26 +15,28 @@ import (
 
 // Token describes an enrolment token, which machines exchange for certificates.
 type Token struct {
-	ID      string    `json:"id"`
-	Role    string    `json:"role"` // the name of a cfs.Role
-	Expires time.Time `json:"expires"`
-	Token   string    `json:"token,omitempty"` // the secret; only CreateToken returns it
-	Uses    uint32    `json:"uses"`            // enrolments that are left
-	Label   string    `json:"label,omitempty"`
-	Grant   string    `json:"grant,omitempty"`
-	Service string    `json:"service,omitempty"`
+	ID        string    `json:"id"`
+	Role      string    `json:"role"` // the name of a cfs.Role
+	Expires   time.Time `json:"expires"`
+	Token     string    `json:"token,omitempty"` // the secret; only CreateToken returns it
+	Uses      uint32    `json:"uses"`            // enrolments that are left
+	Label     string    `json:"label,omitempty"`
+	Grant     string    `json:"grant,omitempty"`
+	Service   string    `json:"service,omitempty"`
+	CreatedBy string    `json:"created_by,omitempty"` // the ID of a key, if it is known
 }
 
 // Identity describes an enrolled key.
 type Identity struct {
-	Key      string     `json:"key"`
-	Role     string     `json:"role"`           // the name of a cfs.Role
-	Node     cfs.NodeID `json:"node,omitempty"` // set for a server
-	Name     string     `json:"name"`           // chosen by the machine
-	Enrolled time.Time  `json:"enrolled"`
-	Revoked  bool       `json:"revoked"`
-	Grant    string     `json:"grant,omitempty"`
-	Service  string     `json:"service,omitempty"`
+	Key        string     `json:"key"`
+	Role       string     `json:"role"`           // the name of a cfs.Role
+	Node       cfs.NodeID `json:"node,omitempty"` // set for a server
+	Name       string     `json:"name"`           // chosen by the machine
+	Enrolled   time.Time  `json:"enrolled"`
+	Revoked    bool       `json:"revoked"`
+	Grant      string     `json:"grant,omitempty"`
+	Service    string     `json:"service,omitempty"`
+	EnrolledBy string     `json:"enrolled_by,omitempty"` // the creator of its token
 }
 
 // wholeSeconds returns t in the form that results use.
@@ -113,7 +115,7 @@ func (c *Client) Tokens(ctx context.Context) ([]Token, error) {
 	tokens := []Token{}
 	for _, t := range a.Tokens {
 		tokens = append(tokens, Token{ID: t.ID, Role: t.Role.String(), Expires: wholeSeconds(time.Unix(0, t.ExpiresNS)),
-			Uses: t.ExtraUses + 1, Label: t.Label, Grant: grantName(t.Grant), Service: t.Service})
+			Uses: t.ExtraUses + 1, Label: t.Label, Grant: grantName(t.Grant), Service: t.Service, CreatedBy: t.Creator})
 	}
 	return tokens, nil
 }
@@ -148,6 +150,7 @@ func (c *Client) Identities(ctx context.Context) ([]Identity, error) {
 			identities = append(identities, Identity{
 				Key: k.Key, Role: k.Role.String(), Node: k.Node, Name: k.Name,
 				Enrolled: wholeSeconds(time.Unix(0, k.AtNS)), Revoked: isRevoked, Grant: grantName(k.Grant), Service: k.Service,
+				EnrolledBy: k.Creator,
 			})
 			q.Name = k.Key
 		}
@@ -157,8 +160,25 @@ func (c *Client) Identities(ctx context.Context) ([]Identity, error) {
 	}
 }
 
-// Revoke permanently rejects all certificates of a key, and closes its connections. For the key of
-// a server it first makes the check of Maintenance.OKToStop.
+// Descendants returns the keys that are not revoked and came from a key: it has created their
+// token, or one of its descendants has. It leaves out the key spare and those that came from it.
+func Descendants(all []Identity, key, spare string) []Identity {
+	children := map[string][]Identity{}
+	for _, id := range all {
+		if id.Key != key && id.Key != spare {
+			children[id.EnrolledBy] = append(children[id.EnrolledBy], id)
+		}
+	}
+	found := append([]Identity{}, children[key]...)
+	for i := 0; i < len(found); i++ {
+		found = append(found, children[found[i].Key]...)
+	}
+	return slices.DeleteFunc(found, func(id Identity) bool { return id.Revoked })
+}
+
+// Revoke permanently rejects all certificates of a key, closes its connections, and cancels the
+// tokens that it has created. For the key of a server it first makes the check of
+// Maintenance.OKToStop.
 func (c *Client) Revoke(ctx context.Context, key string) (string, error) {
 	return c.RevokeWith(ctx, key, Options{})
 }

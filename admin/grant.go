@@ -27,6 +27,9 @@ type Grant struct {
 	ReadWrite []string  `json:"rw"`
 	ReadOnly  []string  `json:"ro"`
 	Limit     RateLimit `json:"limit"` // for all its clients together
+	// Privileged lets its clients make device nodes, file capabilities and set-ID files of ID 0.
+	// If it is nil, CreateGrant does not allow them, and SetGrant leaves that as it is.
+	Privileged *bool `json:"privileged"`
 }
 
 // ClientLimit is the rate limit of the clients with a key.
@@ -94,7 +97,7 @@ func (c *Client) Grants(ctx context.Context) ([]Grant, error) {
 	}
 	var grants []Grant
 	for _, g := range stored {
-		out := Grant{Name: g.Name, ReadWrite: []string{}, ReadOnly: []string{}, Limit: RateLimit(g.Limit)}
+		out := Grant{Name: g.Name, ReadWrite: []string{}, ReadOnly: []string{}, Limit: RateLimit(g.Limit), Privileged: new(!g.Unprivileged)}
 		for _, v := range g.Volumes {
 			switch dir := paths[v.Volume]; {
 			case dir == "" || v.Mode == cfs.GrantNone:
@@ -131,6 +134,11 @@ func (c *Client) changeGrant(ctx context.Context, verb wire.Verb, g Grant) (stri
 	if err := c.checkLevel(ctx, "grants", cfs.LevelTenants); err != nil {
 		return "", err
 	}
+	if g.Privileged != nil && !*g.Privileged { // An older leader would ignore it.
+		if err := c.checkLevel(ctx, "unprivileged grants", cfs.LevelDurability); err != nil {
+			return "", err
+		}
+	}
 	want := cfs.Grant{Name: g.Name, Limit: cfs.RateLimit(g.Limit)}
 	for i, dir := range slices.Concat(g.ReadWrite, g.ReadOnly) {
 		attr, err := c.liveDir(ctx, dir)
@@ -144,7 +152,7 @@ func (c *Client) changeGrant(ctx context.Context, verb wire.Verb, g Grant) (stri
 		want.Volumes = append(want.Volumes, v)
 	}
 	var reply wirepb.AdminReply
-	_, err := c.conn().CallLeaderWithin(ctx, prepareTimeout, wire.OpAdmin, &wirepb.Admin{Verb: uint32(verb), Grant: wire.GrantToPB(want)}, &reply)
+	_, err := c.conn().CallLeaderWithin(ctx, prepareTimeout, wire.OpAdmin, &wirepb.Admin{Verb: uint32(verb), Grant: wire.GrantToPB(want), Privileged: g.Privileged}, &reply)
 	return reply.Text, err
 }
 

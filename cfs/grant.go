@@ -55,6 +55,9 @@ type Grant struct {
 	// Ancestors are the directories above the volumes, whose permissions bind its clients. A grant
 	// from below LevelPolicies has none.
 	Ancestors []GrantAncestor
+	// Unprivileged keeps its clients from making file capabilities, and the files that
+	// perm.IsPrivileged describes. It needs LevelDurability.
+	Unprivileged bool
 }
 
 // GrantAncestor is a directory, and its path when a volume below it was granted.

@@ -70,6 +70,7 @@ type Token struct {
 	Grant     GrantID // confines a client
 
 	Service string // that a gateway may take (LevelContainment)
+	Creator string // the key that has created it, if that is known (LevelDurability)
 }
 
 // Enrolled is a key that a certificate was signed for, when its token was used.
@@ -83,6 +84,7 @@ type Enrolled struct {
 	Token string // its ID, from LevelPolicies on
 
 	Service string // that of its token
+	Creator string // likewise
 }
 
 // KeyDigits is the length of a key's id: the first 16 bytes of the SHA-256 of the public key

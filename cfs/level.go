@@ -67,7 +67,7 @@ const (
 	// LevelSafeguards adds claims that outlast the removal of their name, OpResetTime, the record of
 	// outages, access times under read-only grants, and Reserve.ExcessBytes.
 	LevelSafeguards
-	// LevelDurability is the level of release 0.7.0. Its state equals that of LevelSafeguards.
+	// LevelDurability adds Grant.Unprivileged, and the key that has created a token.
 	LevelDurability
 
 	// MaxLevel is the highest level that this build supports.

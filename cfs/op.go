@@ -93,7 +93,7 @@ const (
 	// expired is Denied. For whom it was is recorded, and a server's number is its own from then on. Without a Hash
 	// nobody enrols.
 	OpUseToken
-	// OpRevoke refuses a key from now on {Name: its id}.
+	// OpRevoke refuses a key from now on, and deletes the tokens that it has created {Name: its id}.
 	OpRevoke
 	// OpSetReplica records which data a member has its replica by {Node: ID, Value: its name of 16 bytes, then names
 	// that it had before}. Where the recorded name is none of them it is Conflict; of no member it is NotFound.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/scope"
+	"github.com/claudefs/claudefs/perm"
 )
 
 // followGrant keeps the stand-in directories of a confined client current.
@@ -61,6 +62,25 @@ func (n *inode) grantRefusesLocked() bool {
 // confined reports whether the client has a grant. An inode that has left the grant then looks
 // like a deleted one.
 func (c *core) confined() bool { return c.maps.Current().Confinement != nil }
+
+// mayGivePrivilege reports whether a confined client's OpSetAttr may leave an inode privileged. It
+// must not be deferred then, so that its caller learns whether the grant allows it.
+func (c *Client) mayGivePrivilege(op *cfs.Op) bool {
+	if op.Mask&(cfs.SetMode|cfs.SetUID|cfs.SetGID) == 0 || !c.confined() {
+		return false
+	}
+	a, known := c.local.attr(op.Ino)
+	if op.Mask&cfs.SetMode != 0 {
+		a.Mode = a.Mode&cfs.ModeType | op.Attr.Mode&cfs.ModePerm
+	}
+	if op.Mask&cfs.SetUID != 0 {
+		a.UID = op.Attr.UID
+	}
+	if op.Mask&cfs.SetGID != 0 {
+		a.GID = op.Attr.GID
+	}
+	return !known || perm.IsPrivileged(&a)
+}
 
 // pace counts operations against the rate limit. Only the applications' calls wait for it, so that
 // the client returns its leases promptly.

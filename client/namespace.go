@@ -144,7 +144,7 @@ func (c *Client) SetAttr(ctx context.Context, cred cfs.Cred, i cfs.Ino, mask cfs
 	if n == nil {
 		return c.change(ctx, cred, op)
 	}
-	if !op.CheckQuota && !cred.Enforce && !n.refusesChanges(ctx) {
+	if !op.CheckQuota && !cred.Enforce && !n.refusesChanges(ctx) && !c.mayGivePrivilege(&op) {
 		if out, ok := n.deferAttrs(loss.CallerOf(ctx).Writer(), mask, &a, 0); ok {
 			return out, nil
 		}

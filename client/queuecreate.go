@@ -83,6 +83,9 @@ func (wb *writeBehind) queueCreate(d, n *inode, s *session.Session, by author, o
 	op.AtNS = wb.changeTime(dir.CtimeNS)
 	op.Exclusive = op.Exclusive || !op.Hold
 	a, acls := createdAttr(&op, &dir, *d.queued.defaultACL, s.ID)
+	if wb.confined() && perm.IsPrivileged(&a) {
+		return a, false // The caller must learn whether the grant allows it.
+	}
 	a.Volume, _ = d.volumeLocked(0)
 	p := newQueuedOp(s, by, op, effect{ino: op.Dir, n: d, isDir: true}, effect{ino: op.Ino, n: n})
 	if a.IsDir() {

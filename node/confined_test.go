@@ -333,3 +333,32 @@ func TestStripesNeedCurrentTickets(t *testing.T) {
 		want("an outdated ticket", shared, shared.Ticket, false)
 	})
 }
+
+// The owner of an exclusive lease reports attributes that it has not committed.
+func TestReportedPrivilegesAreNotTrusted(t *testing.T) {
+	f := newTenantFixture(t)
+	cfg := client.Config{Servers: f.addrs, Network: testNetwork, Boot: testBoot, TLS: client.Secured(f.enrol(cfs.RoleClient), time.Now), CacheTTL: time.Minute}
+	owner, err := client.New(t.Context(), cfg)
+	f.check(err)
+	defer owner.Close(context.Background())
+	var attr cfs.Attr
+	testkit.Eventually(t, "a new file has an exclusive lease", func() bool {
+		attr, err = owner.Create(t.Context(), cfs.Cred{}, f.own.dir, fmt.Sprint("after-", attr.Ino), cfs.ModeRegular|0o755, 0, "", true)
+		f.check(err)
+		_, lease := owner.LeasedAttr(attr.Ino) // It needs a confirmed heartbeat.
+		return attr.Owner != 0 && lease.TTL > 0
+	})
+	defer owner.OpenNew(attr, os.O_WRONLY).Close(context.Background())
+	for _, step := range []struct {
+		mode     uint32
+		reported bool
+	}{{0o700, true}, {0o4755, false}} {
+		_, err = owner.SetAttr(t.Context(), cfs.Cred{}, attr.Ino, cfs.SetMode, cfs.Attr{Mode: step.mode})
+		f.check(err)
+		seen, err := f.trusted.GetAttr(t.Context(), attr.Ino)
+		f.check(err)
+		if committed := seen.Gen > attr.Gen; seen.Mode&cfs.ModePerm != step.mode || committed == step.reported {
+			t.Errorf("mode %o is seen as %o, and committed: %v", step.mode, seen.Mode, committed)
+		}
+	}
+}

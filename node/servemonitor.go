@@ -40,7 +40,9 @@ func (d *dispatch) recordCommand(ctx context.Context, r *wire.Request, resp wire
 		return a.Attr.Ino
 	}
 	if e := events.Command(r, resp.Body, err, lookup); e != nil {
-		d.node.observer.history.Record(e)
+		for _, part := range events.Split(e) {
+			d.node.observer.history.Record(part)
+		}
 	}
 }
 

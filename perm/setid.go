@@ -43,3 +43,25 @@ func CreateMode(cred cfs.Cred, dir *cfs.Attr, mode uint32) uint32 {
 	}
 	return mode
 }
+
+// IsPrivileged reports whether an inode can give the powers of root to its users: it is a device
+// node other than a whiteout, or a regular file that is set-user-ID or set-group-ID for ID 0.
+func IsPrivileged(a *cfs.Attr) bool {
+	switch a.Mode & cfs.ModeType {
+	case cfs.ModeBlock:
+		return true
+	case cfs.ModeChar:
+		return a.Rdev != 0
+	case cfs.ModeRegular:
+		asUser := a.Mode&cfs.ModeSetuid != 0 && a.UID == 0
+		asGroup := a.Mode&cfs.ModeSetgid != 0 && a.GID == 0
+		return asUser || asGroup
+	}
+	return false
+}
+
+// GivesPrivilege reports whether a change of mode or owner leaves an inode privileged.
+func GivesPrivilege(was, now *cfs.Attr) bool {
+	same := was.Mode == now.Mode && was.UID == now.UID && was.GID == now.GID
+	return !same && IsPrivileged(now)
+}

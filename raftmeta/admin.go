@@ -46,7 +46,7 @@ func (n *Node) serveAdmin(ctx context.Context, r *wire.Request) (wire.Response, 
 		}
 		return wire.Response{}, n.notLeader("admin")
 	case wire.VerbTokenCreate:
-		return respond(n.auth.CreateToken(ctx, m))
+		return respond(n.auth.CreateToken(ctx, r.Peer, m))
 	case wire.VerbTokenRemove:
 		return respond(n.auth.RemoveToken(ctx, m))
 	}

@@ -254,6 +254,10 @@ func (s *asked) reported() bool {
 	if len(s.owned) != 1 || s.owned[0].kind != lease.Report || r.Ino != s.owned[0].ino {
 		return false
 	}
+	if fsm.MustCommit(&s.a.Attr, r) {
+		s.owned[0].kind = lease.Exclusive
+		return false
+	}
 	s.a.Attr = *r
 	return true
 }

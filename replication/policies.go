@@ -37,7 +37,7 @@ func (l *leader) startPolicies(s *settings) *policies {
 	p := &policies{l: l, done: make(chan struct{})}
 	cfg := policy.Config{
 		Pairing: s.Pairing, Site: s.trust.Site(), Peer: s.trust.Peer(), State: l.site, IDs: s.translator(), Log: l.cfg.Logger,
-		Fetch: p.fetch, SetEpoch: func(e repl.PolicyEpoch) error { return l.raiseEpoch(s.Pairing, e) },
+		Fetch: p.fetch, PeerLevel: p.peerLevel, SetEpoch: func(e repl.PolicyEpoch) error { return l.raiseEpoch(s.Pairing, e) },
 		FollowGrant: func(context.Context, *cfs.Grant, *cfs.Grant) error {
 			return cfs.E("store a grant", cfs.Unsupported, nil)
 		},
@@ -76,6 +76,14 @@ func (p *policies) fetch(ctx context.Context, request []byte) ([]byte, error) {
 	return response, err
 }
 
+// peerLevel implements policy.Config.PeerLevel.
+func (p *policies) peerLevel() cfs.Level {
+	if peer := p.l.observed.peerReport(); peer != nil {
+		return peer.level
+	}
+	return 0
+}
+
 func errPolicyPause() error { return cfs.Errorf("", cfs.Unavailable, "replication is paused or held") }
 
 // raiseEpoch follows a switch at the peer.
@@ -99,6 +107,8 @@ func (l *leader) servePolicies(ctx context.Context, body []byte) (response []byt
 		return nil, err
 	case own.level < cfs.LevelSharedPolicies:
 		return nil, policy.ErrLevel(l.stored.Load().trust.Site(), own.level)
+	case r.Privileges && own.level < cfs.LevelDurability:
+		return nil, cfs.Errorf("", cfs.Unavailable, "the sites have not exchanged their feature levels yet")
 	}
 	if s := l.stored.Load(); r.Epoch > s.Policies || r.Pairing != s.Pairing {
 		if err := l.raiseEpoch(r.Pairing, r.Epoch); err != nil {

@@ -101,7 +101,7 @@ func TokenToPB(t *cfs.Token) *wirepb.Token {
 		return nil
 	}
 	return &wirepb.Token{Id: nameToPB(t.ID), Hash: t.Hash, Role: uint32(t.Role), ExpiresNs: t.ExpiresNS,
-		ExtraUses: t.ExtraUses, Label: nameToPB(t.Label), Grant: uint64(t.Grant), Service: nameToPB(t.Service)}
+		ExtraUses: t.ExtraUses, Label: nameToPB(t.Label), Grant: uint64(t.Grant), Service: nameToPB(t.Service), Creator: nameToPB(t.Creator)}
 }
 
 // enrolledToPB is nil for the zero Enrolled.
@@ -109,19 +109,21 @@ func enrolledToPB(e cfs.Enrolled) *wirepb.Enrolled {
 	if e == (cfs.Enrolled{}) {
 		return nil
 	}
-	return &wirepb.Enrolled{Key: nameToPB(e.Key), Role: uint32(e.Role), Node: uint32(e.Node), Name: nameToPB(e.Name), AtNs: e.AtNS, Grant: uint64(e.Grant), Token: nameToPB(e.Token), Service: nameToPB(e.Service)}
+	return &wirepb.Enrolled{Key: nameToPB(e.Key), Role: uint32(e.Role), Node: uint32(e.Node), Name: nameToPB(e.Name), AtNs: e.AtNS, Grant: uint64(e.Grant),
+		Token: nameToPB(e.Token), Service: nameToPB(e.Service), Creator: nameToPB(e.Creator)}
 }
 
 func (r *refusal) enrolled(m *wirepb.Enrolled) cfs.Enrolled {
 	r.check(m.GetRole() <= uint32(cfs.MaxRole), "unknown role %d", m.GetRole())
 	return cfs.Enrolled{Key: r.label("key", m.GetKey()), Role: cfs.Role(m.GetRole()), Node: cfs.NodeID(r.narrow16("node id", m.GetNode())),
 		Name: r.label("name", m.GetName()), AtNS: m.GetAtNs(), Grant: cfs.GrantID(m.GetGrant()), Token: r.label("token", m.GetToken()),
-		Service: r.label("service", m.GetService())}
+		Service: r.label("service", m.GetService()), Creator: r.label("creator", m.GetCreator())}
 }
 
 func (r *refusal) token(m *wirepb.Token) cfs.Token {
 	r.check(m.GetRole() <= uint32(cfs.MaxRole), "unknown role %d", m.GetRole())
 	r.check(len(m.GetHash()) <= MaxSecret, "invalid hash length %d", len(m.GetHash()))
 	return cfs.Token{ID: r.label("token", m.GetId()), Hash: some(m.GetHash()), Role: cfs.Role(m.GetRole()), ExpiresNS: m.GetExpiresNs(),
-		ExtraUses: m.GetExtraUses(), Label: r.label("label", m.GetLabel()), Grant: cfs.GrantID(m.GetGrant()), Service: r.label("service", m.GetService())}
+		ExtraUses: m.GetExtraUses(), Label: r.label("label", m.GetLabel()), Grant: cfs.GrantID(m.GetGrant()), Service: r.label("service", m.GetService()),
+		Creator: r.label("creator", m.GetCreator())}
 }

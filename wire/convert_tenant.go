@@ -30,6 +30,7 @@ func RateLimitFromPB(m *wirepb.RateLimit) cfs.RateLimit {
 func GrantToPB(g cfs.Grant) *wirepb.Grant {
 	return &wirepb.Grant{
 		Id: uint64(g.ID), Name: nameToPB(g.Name), Generation: g.Generation, ChangedNs: g.ChangedNS, Limit: RateLimitToPB(g.Limit),
+		Unprivileged: g.Unprivileged,
 		Volumes: list(g.Volumes, func(v cfs.GrantVolume) *wirepb.GrantVolume {
 			return &wirepb.GrantVolume{Volume: uint32(v.Volume), Root: uint64(v.Root), Path: nameToPB(v.Path), Mode: uint32(v.Mode)}
 		}),
@@ -49,7 +50,7 @@ func GrantFromPB(m *wirepb.Grant) (cfs.Grant, error) {
 func (r *refusal) grant(m *wirepb.Grant) cfs.Grant {
 	return cfs.Grant{
 		ID: cfs.GrantID(m.GetId()), Name: r.label("name", m.GetName()), Generation: m.GetGeneration(), ChangedNS: m.GetChangedNs(),
-		Limit: RateLimitFromPB(m.GetLimit()),
+		Limit: RateLimitFromPB(m.GetLimit()), Unprivileged: m.GetUnprivileged(),
 		Ancestors: list(m.GetAncestors(), func(a *wirepb.GrantAncestor) cfs.GrantAncestor {
 			return cfs.GrantAncestor{Path: string(a.GetPath()), Ino: cfs.Ino(a.GetIno())}
 		}),

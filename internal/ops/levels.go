@@ -34,6 +34,7 @@ var laterFields = [...]struct {
 	{cfs.LevelContainment, func(op *cfs.Op) bool { return op.Ino == cfs.CreatedIno }},
 	{cfs.LevelContainment, func(op *cfs.Op) bool { return op.Token.Service != "" || op.Enrolled.Service != "" }},
 	{cfs.LevelSafeguards, func(op *cfs.Op) bool { return op.Job.Reserve.ExcessBytes != 0 }},
+	{cfs.LevelDurability, func(op *cfs.Op) bool { return op.Token.Creator != "" || op.Enrolled.Creator != "" }},
 }
 
 func hasKey(g cfs.PG) bool { return g.Key != 0 }

@@ -55,9 +55,10 @@ type Policy struct {
 	Quota             cfs.Quota
 	Scratch, Inherits bool // see cfs.Volume
 
-	Limit     cfs.RateLimit
-	Paths     []GrantPath
-	Ancestors []cfs.GrantAncestor
+	Limit        cfs.RateLimit
+	Paths        []GrantPath
+	Ancestors    []cfs.GrantAncestor
+	Unprivileged bool // see cfs.Grant
 }
 
 // Regain records that a site has added a directory to a grant after the grant had lost one. The
@@ -87,7 +88,7 @@ func (p *Policy) Code(c *Codec) {
 	Uint(c, &p.Dir)
 	Uint(c, &p.Kind)
 	Uint(c, &p.ID)
-	c.Flags(&p.Removed, &p.Scratch, &p.Inherits)
+	c.Flags(&p.Removed, &p.Scratch, &p.Inherits, &p.Unprivileged)
 	for _, v := range [...]*uint64{&p.Version[0], &p.Version[1], &p.Since[0], &p.Since[1], &p.Quota.Bytes, &p.Quota.Inodes, &p.Limit.Ops, &p.Limit.Bytes} {
 		Uint(c, v)
 	}
@@ -111,7 +112,7 @@ func (p *Policy) Valid() bool {
 	case max(p.Version[0], p.Version[1], p.Since[0], p.Since[1]) > math.MaxInt64:
 		return false
 	case p.Dir != 0:
-		return ValidIno(p.Dir) && p.Grant == "" && p.Kind <= cfs.OwnerGroup && (p.Kind != 0 || p.ID == 0) && len(p.Paths)+len(p.Ancestors) == 0
+		return ValidIno(p.Dir) && p.Grant == "" && p.Kind <= cfs.OwnerGroup && (p.Kind != 0 || p.ID == 0) && len(p.Paths)+len(p.Ancestors) == 0 && !p.Unprivileged
 	}
 	return cfs.ValidName(p.Grant) && p.Kind == 0 && p.ID == 0 && len(p.Paths) <= MaxGrantPaths && len(p.Ancestors) <= 2*cfs.MaxGrantAncestors &&
 		!slices.ContainsFunc(p.Ancestors, func(a cfs.GrantAncestor) bool { return !validPath(a.Path, a.Ino) }) &&
@@ -132,7 +133,7 @@ func (p *Policy) Unset() bool {
 // SameValue reports whether two normalized policies have the same effect.
 func (p *Policy) SameValue(o *Policy) bool {
 	return p.Removed == o.Removed && p.Quota == o.Quota && p.Scratch == o.Scratch && p.Inherits == o.Inherits && p.Limit == o.Limit &&
-		slices.Equal(p.Paths, o.Paths) && slices.Equal(p.Ancestors, o.Ancestors)
+		p.Unprivileged == o.Unprivileged && slices.Equal(p.Paths, o.Paths) && slices.Equal(p.Ancestors, o.Ancestors)
 }
 
 // Same is like SameValue, but also compares the versions.

@@ -31,11 +31,15 @@ func (t *tx) setAttr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if k := t.mayChangeGroup(n, op); k != cfs.KindOK {
 		return k
 	}
+	was := n.Attr
 	if k := t.setOwner(n, op); k != cfs.KindOK {
 		return k
 	}
 	if op.Mask&cfs.SetKillPriv != 0 {
 		t.killPriv(n)
+	}
+	if t.unprivileged() && perm.GivesPrivilege(&was, &n.Attr) {
+		return cfs.Permission
 	}
 	switch {
 	case op.Mask&cfs.SetAtimeNow != 0:
@@ -147,6 +151,8 @@ func (t *tx) setXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	k := t.mayXattr(n, op.Name, mayWrite)
 	switch {
 	case k != cfs.KindOK:
+	case t.guardsXattr(n, op):
+		k = cfs.Permission
 	case digest:
 		k = t.setDigest(n, op)
 	case schema.ACLFlag(op.Name) != 0:
@@ -219,6 +225,9 @@ func (t *tx) removeXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 			return cfs.KindOK
 		}
 		return cfs.NoAttr
+	}
+	if t.guardsXattr(n, op) {
+		return cfs.Permission
 	}
 	t.del(key)
 	n.Flags &^= schema.ACLFlag(op.Name)

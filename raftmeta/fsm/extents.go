@@ -235,7 +235,8 @@ func (t *tx) fillHoles(n *schema.Inode, x *cfs.Extent) cfs.Kind {
 // swap replaces exactly the rows that the caller has read, if they are still so.
 func (t *tx) swap(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	n, ok := t.inode(op.Ino)
-	if !ok || !n.IsRegular() {
+	// Only the client knows that the new rows have the same bytes.
+	if !ok || !n.IsRegular() || t.guardsContent(n) {
 		return cfs.Conflict
 	}
 	if k := t.stripes.admit(op); k != cfs.KindOK {

@@ -188,6 +188,9 @@ func (t *tx) newInode(op *cfs.Op, dir *schema.Inode) (*schema.Inode, cfs.Kind) {
 	default:
 		return nil, cfs.Invalid
 	}
+	if t.unprivileged() && perm.IsPrivileged(&n.Attr) {
+		return nil, cfs.Permission
+	}
 	t.SetCounter(schema.NextIno, counter)
 	t.AddCounter(schema.Inodes, 1)
 	return n, cfs.KindOK

@@ -67,7 +67,7 @@ func (t *tx) wrote(n *schema.Inode) {
 	t.dropDigest(n)
 	t.absences.noteChange(n, schema.Data)
 	t.versions.advanceContent(n)
-	if t.enforced() {
+	if t.enforced() || t.guardsContent(n) {
 		t.killPriv(n)
 	}
 }

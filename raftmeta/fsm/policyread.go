@@ -71,7 +71,7 @@ func (ps *Policies) GrantsOf(dir cfs.Ino) map[string]cfs.GrantMode {
 
 // grantPolicy returns the value of a grant. A volume that is being closed counts as lost.
 func grantPolicy(g *cfs.Grant) repl.Policy {
-	p := repl.Policy{PolicyKey: repl.PolicyKey{Grant: g.Name}, Limit: g.Limit, Ancestors: g.Ancestors}
+	p := repl.Policy{PolicyKey: repl.PolicyKey{Grant: g.Name}, Limit: g.Limit, Ancestors: g.Ancestors, Unprivileged: g.Unprivileged}
 	for _, v := range g.Volumes {
 		// The volumes that it keeps come first, and may be listed again among those that it loses.
 		if v.Mode == cfs.GrantNone || p.Mode(v.Root) != cfs.GrantNone || len(p.Paths) == repl.MaxGrantPaths {

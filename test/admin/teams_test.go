@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"strings"
@@ -43,6 +44,19 @@ func TestConfinedMount(t *testing.T) {
 		want("! "+change, "Read-only file system")
 	}
 	harness.RunFSX(t, fsx.Basic, point+"/teams/vision", trusted+"/teams/vision")
+
+	// Each call fails by itself, also where the mount would defer it.
+	privileged := []string{"mknod null c 1 3", "cp set id && chmod u+s id", "install -m 2755 set gid",
+		"cp set cap && setfattr -n security.capability -v 0x0100000200200000000000000000000000000000 cap",
+		`perl -e 'use Fcntl; sysopen(F, "created", O_CREAT|O_WRONLY, 04755) or die $!'`}
+	for i, change := range privileged {
+		want(fmt.Sprintf("mkdir teams/vision/%[1]d && cd teams/vision/%[1]d && cp ../set . && ! (%[2]s) && sync .", i, change), "Operation not permitted")
+	}
+	want("cd teams/vision; mknod whiteout c 0 0 && mkdir -m 2775 shared && install -o 7 -g 7 -m 6755 set users && sync . && stat -c %a users", "6755")
+	admin("grant set vision --limit-ops 100000")
+	harness.WantText(t, strings.Join(strings.Fields(admin("grant list")), " "), "100000 - no")
+	admin("grant set vision --privileged")
+	want("cd teams/vision; "+strings.Join(privileged, " && ")+" && sync . && echo done", "done")
 
 	admin("quota set /teams/vision --user default --quota-bytes 1MiB")
 	asUser := "cd teams/vision; exec 3<" + harness.Binary(t) + "; setpriv --reuid 1042 --regid 1042 --clear-groups "

@@ -5070,6 +5070,7 @@ type Token struct {
 	Label         []byte                 `protobuf:"bytes,6,opt,name=label,proto3" json:"label,omitempty"`
 	Grant         uint64                 `protobuf:"fixed64,7,opt,name=grant,proto3" json:"grant,omitempty"`
 	Service       []byte                 `protobuf:"bytes,8,opt,name=service,proto3" json:"service,omitempty"`
+	Creator       []byte                 `protobuf:"bytes,9,opt,name=creator,proto3" json:"creator,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5160,6 +5161,13 @@ func (x *Token) GetService() []byte {
 	return nil
 }
 
+func (x *Token) GetCreator() []byte {
+	if x != nil {
+		return x.Creator
+	}
+	return nil
+}
+
 // Enrolled is a key that a certificate was signed for.
 type Enrolled struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5171,6 +5179,7 @@ type Enrolled struct {
 	Grant         uint64                 `protobuf:"fixed64,6,opt,name=grant,proto3" json:"grant,omitempty"`
 	Token         []byte                 `protobuf:"bytes,7,opt,name=token,proto3" json:"token,omitempty"`
 	Service       []byte                 `protobuf:"bytes,8,opt,name=service,proto3" json:"service,omitempty"`
+	Creator       []byte                 `protobuf:"bytes,9,opt,name=creator,proto3" json:"creator,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5257,6 +5266,13 @@ func (x *Enrolled) GetToken() []byte {
 func (x *Enrolled) GetService() []byte {
 	if x != nil {
 		return x.Service
+	}
+	return nil
+}
+
+func (x *Enrolled) GetCreator() []byte {
+	if x != nil {
+		return x.Creator
 	}
 	return nil
 }
@@ -5713,6 +5729,7 @@ type Grant struct {
 	Volumes       []*GrantVolume         `protobuf:"bytes,5,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	Limit         *RateLimit             `protobuf:"bytes,6,opt,name=limit,proto3" json:"limit,omitempty"`
 	Ancestors     []*GrantAncestor       `protobuf:"bytes,7,rep,name=ancestors,proto3" json:"ancestors,omitempty"`
+	Unprivileged  bool                   `protobuf:"varint,8,opt,name=unprivileged,proto3" json:"unprivileged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5794,6 +5811,13 @@ func (x *Grant) GetAncestors() []*GrantAncestor {
 		return x.Ancestors
 	}
 	return nil
+}
+
+func (x *Grant) GetUnprivileged() bool {
+	if x != nil {
+		return x.Unprivileged
+	}
+	return false
 }
 
 type GrantAncestor struct {
@@ -9994,6 +10018,7 @@ type Admin struct {
 	Limit         *RateLimit             `protobuf:"bytes,17,opt,name=limit,proto3" json:"limit,omitempty"`
 	Note          string                 `protobuf:"bytes,18,opt,name=note,proto3" json:"note,omitempty"`
 	Service       string                 `protobuf:"bytes,19,opt,name=service,proto3" json:"service,omitempty"`
+	Privileged    *bool                  `protobuf:"varint,20,opt,name=privileged,proto3,oneof" json:"privileged,omitempty"` // of a grant; if absent, a new one is not, and another stays as it is
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10159,6 +10184,13 @@ func (x *Admin) GetService() string {
 		return x.Service
 	}
 	return ""
+}
+
+func (x *Admin) GetPrivileged() bool {
+	if x != nil && x.Privileged != nil {
+		return *x.Privileged
+	}
+	return false
 }
 
 type AdminReply struct {
@@ -13326,7 +13358,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x02CA\x12\x12\n" +
 	"\x04cert\x18\x01 \x01(\fR\x04cert\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x10\n" +
-	"\x03off\x18\x03 \x01(\bR\x03off\"\xc3\x01\n" +
+	"\x03off\x18\x03 \x01(\bR\x03off\"\xdd\x01\n" +
 	"\x05Token\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\fR\x04hash\x12\x12\n" +
@@ -13337,7 +13369,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"extra_uses\x18\x05 \x01(\rR\textraUses\x12\x14\n" +
 	"\x05label\x18\x06 \x01(\fR\x05label\x12\x14\n" +
 	"\x05grant\x18\a \x01(\x06R\x05grant\x12\x18\n" +
-	"\aservice\x18\b \x01(\fR\aservice\"\xb3\x01\n" +
+	"\aservice\x18\b \x01(\fR\aservice\x12\x18\n" +
+	"\acreator\x18\t \x01(\fR\acreator\"\xcd\x01\n" +
 	"\bEnrolled\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\rR\x04role\x12\x12\n" +
@@ -13346,7 +13379,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05at_ns\x18\x05 \x01(\x10R\x04atNs\x12\x14\n" +
 	"\x05grant\x18\x06 \x01(\x06R\x05grant\x12\x14\n" +
 	"\x05token\x18\a \x01(\fR\x05token\x12\x18\n" +
-	"\aservice\x18\b \x01(\fR\aservice\"\xc8\x01\n" +
+	"\aservice\x18\b \x01(\fR\aservice\x12\x18\n" +
+	"\acreator\x18\t \x01(\fR\acreator\"\xc8\x01\n" +
 	"\x05Enrol\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
@@ -13383,7 +13417,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06volume\x18\x01 \x01(\rR\x06volume\x12\x12\n" +
 	"\x04root\x18\x02 \x01(\x06R\x04root\x12\x12\n" +
 	"\x04path\x18\x03 \x01(\fR\x04path\x12\x12\n" +
-	"\x04mode\x18\x04 \x01(\rR\x04mode\"\x8c\x02\n" +
+	"\x04mode\x18\x04 \x01(\rR\x04mode\"\xb0\x02\n" +
 	"\x05Grant\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1e\n" +
@@ -13394,7 +13428,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"changed_ns\x18\x04 \x01(\x10R\tchangedNs\x124\n" +
 	"\avolumes\x18\x05 \x03(\v2\x1a.claudefs.wire.GrantVolumeR\avolumes\x12.\n" +
 	"\x05limit\x18\x06 \x01(\v2\x18.claudefs.wire.RateLimitR\x05limit\x12:\n" +
-	"\tancestors\x18\a \x03(\v2\x1c.claudefs.wire.GrantAncestorR\tancestors\"5\n" +
+	"\tancestors\x18\a \x03(\v2\x1c.claudefs.wire.GrantAncestorR\tancestors\x12\"\n" +
+	"\funprivileged\x18\b \x01(\bR\funprivileged\"5\n" +
 	"\rGrantAncestor\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\"\x98\x01\n" +
@@ -13814,7 +13849,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"FileBackup\x12\x1d\n" +
 	"\n" +
 	"created_ns\x18\x01 \x01(\x10R\tcreatedNs\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\fR\x04path\"\xdf\x03\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\"\x93\x04\n" +
 	"\x05Admin\x12\x12\n" +
 	"\x04verb\x18\x01 \x01(\rR\x04verb\x12\x16\n" +
 	"\x06device\x18\x02 \x01(\rR\x06device\x12\x12\n" +
@@ -13836,7 +13871,11 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04uses\x18\x10 \x01(\rR\x04uses\x12.\n" +
 	"\x05limit\x18\x11 \x01(\v2\x18.claudefs.wire.RateLimitR\x05limit\x12\x12\n" +
 	"\x04note\x18\x12 \x01(\tR\x04note\x12\x18\n" +
-	"\aservice\x18\x13 \x01(\tR\aservice\"d\n" +
+	"\aservice\x18\x13 \x01(\tR\aservice\x12#\n" +
+	"\n" +
+	"privileged\x18\x14 \x01(\bH\x00R\n" +
+	"privileged\x88\x01\x01B\r\n" +
+	"\v_privileged\"d\n" +
 	"\n" +
 	"AdminReply\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12\x12\n" +
@@ -14432,6 +14471,7 @@ func file_wire_wirepb_wire_proto_init() {
 	file_wire_wirepb_use_proto_init()
 	file_wire_wirepb_wire_proto_msgTypes[0].OneofWrappers = []any{}
 	file_wire_wirepb_wire_proto_msgTypes[42].OneofWrappers = []any{}
+	file_wire_wirepb_wire_proto_msgTypes[107].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

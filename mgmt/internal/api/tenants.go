@@ -52,13 +52,14 @@ type grantNameRequest struct {
 
 type grantRequest struct {
 	grantNameRequest
-	ReadWrite []string `json:"rw,omitempty" doc:"All writable directories. If it is absent, they stay as they are."`
-	ReadOnly  []string `json:"ro,omitempty" doc:"All read-only directories. If it is absent, they stay as they are."`
+	ReadWrite  []string `json:"rw,omitempty" doc:"All writable directories. If it is absent, they stay as they are."`
+	ReadOnly   []string `json:"ro,omitempty" doc:"All read-only directories. If it is absent, they stay as they are."`
+	Privileged *bool    `json:"privileged,omitempty" doc:"Whether its clients may make device nodes, file capabilities and set-ID files of ID 0. If it is absent, a new grant's may not, and another stays as it is."`
 	rateRequest
 }
 
 func createGrant(c *clusterCall, in *grantRequest) (*changeReport, error) {
-	g := admin.Grant{Name: in.Name, ReadWrite: in.ReadWrite, ReadOnly: in.ReadOnly, Limit: in.apply(admin.RateLimit{})}
+	g := admin.Grant{Name: in.Name, ReadWrite: in.ReadWrite, ReadOnly: in.ReadOnly, Limit: in.apply(admin.RateLimit{}), Privileged: in.Privileged}
 	return reportChange(c.CreateGrant(c.ctx, g))
 }
 
@@ -71,7 +72,7 @@ func setGrant(c *clusterCall, in *grantRequest) (*changeReport, error) {
 	if i < 0 {
 		return nil, cfs.Errorf("", cfs.NotFound, "there is no grant %.64q", in.Name)
 	}
-	g := admin.Grant{Name: in.Name, ReadWrite: in.ReadWrite, ReadOnly: in.ReadOnly, Limit: in.apply(grants[i].Limit)}
+	g := admin.Grant{Name: in.Name, ReadWrite: in.ReadWrite, ReadOnly: in.ReadOnly, Limit: in.apply(grants[i].Limit), Privileged: in.Privileged}
 	switch {
 	case in.ReadWrite == nil && in.ReadOnly == nil:
 		return reportChange(c.SetGrant(c.ctx, g))

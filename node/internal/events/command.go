@@ -30,6 +30,9 @@ var verbNames = map[wire.Verb]string{
 	wire.VerbClockReset: "clock reset",
 }
 
+// maxParts is the number of events that the largest grant needs.
+const maxParts = 2*cfs.MaxGrantVolumes + 2
+
 // explainedError is an error with a description that is known to hold no secret.
 type explainedError interface {
 	error
@@ -97,6 +100,9 @@ func describe(r *wire.Request, reply proto.Message, err error) string {
 			if err == nil {
 				text += " " + m.Key.GetId()
 			}
+			if m.Action == wirepb.AccessKeys_ADD {
+				text += fmt.Sprintf(" for user %d, group %d", m.Key.GetUid(), m.Key.GetGid())
+			}
 			return text
 		}
 	case wire.OpReplication:
@@ -130,11 +136,43 @@ func describeVerb(m *wirepb.Admin) string {
 	case m.Device != 0:
 		text += " " + cfs.DeviceID(m.Device).String()
 	case m.Grant != nil && wire.Verb(m.Verb) != wire.VerbTokenCreate:
-		text += fmt.Sprintf(" %s", m.Grant.Name)
+		text += fmt.Sprintf(" %s", m.Grant.Name) + describeGrant(m)
 	case m.Path != "":
 		text += " " + m.Path
 	}
 	return text + forced(m.Force)
+}
+
+// describeGrant returns the access that a request gives a grant.
+func describeGrant(m *wirepb.Admin) (text string) {
+	if m.Privileged != nil {
+		text = fmt.Sprint(", privileged=", *m.Privileged)
+	}
+	for _, v := range m.Grant.Volumes {
+		mode := "ro"
+		if cfs.GrantMode(v.Mode) == cfs.GrantReadWrite {
+			mode = "rw"
+		}
+		text += fmt.Sprintf(", %s %q", mode, v.Path)
+	}
+	return text
+}
+
+// Split returns a command's event in parts that a history keeps whole, up to maxParts of them.
+func Split(e *wirepb.Event) (parts []*wirepb.Event) {
+	const continued = "(continued) "
+	text := e.Text
+	for len(text) > maxText && len(parts) < maxParts-1 {
+		// A cut between two items keeps each path in one piece.
+		cut := strings.LastIndex(text[:maxText], ", ") + 1
+		if cut <= len(continued) {
+			cut = len(strings.ToValidUTF8(text[:maxText], ""))
+		}
+		parts = append(parts, &wirepb.Event{Kind: e.Kind, Text: text[:cut], Caller: e.Caller})
+		text = continued + strings.TrimPrefix(text[cut:], " ")
+	}
+	e.Text = text
+	return append(parts, e)
 }
 
 func forced(force bool) string {

@@ -17,6 +17,7 @@ type Config struct {
 	ClusterID    string
 	CertLifetime time.Duration // zero means pki.DefaultLifetime
 	Time         func() clustertime.Reading
+	Key          func() string // returns the ID of this server's key; nil if it has none
 	Logger       *slog.Logger
 }
 

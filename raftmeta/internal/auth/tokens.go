@@ -1,8 +1,10 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -10,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -19,8 +22,8 @@ const (
 	maxTokenTTL     = 365 * 24 * time.Hour
 )
 
-// CreateToken executes wire.VerbTokenCreate.
-func (s *Service) CreateToken(ctx context.Context, m *wirepb.Admin) (*wirepb.AdminReply, error) {
+// CreateToken executes wire.VerbTokenCreate for a peer.
+func (s *Service) CreateToken(ctx context.Context, p *wire.Peer, m *wirepb.Admin) (*wirepb.AdminReply, error) {
 	const op = "token create"
 	role, ttl := cfs.Role(m.Role), defaultTokenTTL
 	if m.TtlMs != 0 {
@@ -65,12 +68,48 @@ func (s *Service) CreateToken(ctx context.Context, m *wirepb.Admin) (*wirepb.Adm
 		return nil, err
 	}
 	stored.ExtraUses, stored.Label, stored.Service = max(m.Uses, 1)-1, m.Text, m.Service
+	if s.log.Map().Level >= cfs.LevelDurability {
+		stored.Creator = s.callerKey(p)
+	}
+	access, err := s.describeAccess(&stored)
+	if err != nil {
+		return nil, err
+	}
 	if err := control.CommitAs(ctx, s.log, op, cfs.Op{Kind: cfs.OpAddToken, Token: stored}); err != nil {
 		return nil, err
 	}
-	text := fmt.Sprintf("created token %s with role %s, valid until %s", t.ID, role, expires.UTC().Format(time.RFC3339))
+	text := fmt.Sprintf("created token %s with %s, valid until %s", t.ID, access, expires.UTC().Format(time.RFC3339))
 	s.cfg.Logger.Info("admin command executed", "result", text)
 	return &wirepb.AdminReply{Text: text, Token: t.String()}, nil
+}
+
+// callerKey returns the key that a peer acts with. For root on a server that is the server's key,
+// with which a follower has forwarded the request.
+func (s *Service) callerKey(p *wire.Peer) string {
+	if key := KeyOf(p); key != "" || s.cfg.Key == nil {
+		return key
+	}
+	return s.cfg.Key()
+}
+
+// describeAccess returns what a token gives, and to how many machines.
+func (s *Service) describeAccess(t *cfs.Token) (string, error) {
+	text := "role " + t.Role.String()
+	if t.Grant != 0 {
+		rules, err := control.Read(s.log, fsm.ReadAccessRules)
+		i := slices.IndexFunc(rules.Grants, func(g cfs.Grant) bool { return g.ID == t.Grant })
+		if i < 0 {
+			return "", cmp.Or[error](err, cfs.Errorf("", cfs.NotFound, `the grant does not exist: see "cfs admin grant list"`))
+		}
+		text += ", grant " + rules.Grants[i].Name
+	}
+	if t.Service != "" {
+		text += ", service " + t.Service
+	}
+	if t.ExtraUses > 0 {
+		text += fmt.Sprintf(", %d uses", t.ExtraUses+1)
+	}
+	return text, nil
 }
 
 // RemoveToken executes wire.VerbTokenRemove.

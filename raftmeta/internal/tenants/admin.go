@@ -29,6 +29,10 @@ func (s *Service) Execute(ctx context.Context, m *wirepb.Admin) (string, error) 
 	if err := s.checkCA(); err != nil {
 		return "", err
 	}
+	if level := s.log.Map().Level; m.Privileged != nil && !*m.Privileged && level < cfs.LevelDurability {
+		return "", cfs.Errorf("", cfs.Unsupported, `unprivileged grants need feature level %d, but the cluster is at level %d: `+
+			`upgrade every server, then run "cfs admin upgrade finish"`, cfs.LevelDurability, level)
+	}
 	verb := wire.Verb(m.Verb)
 	if verb == wire.VerbClientLimitSet {
 		return s.setClientLimit(ctx, cfs.ClientLimit{Key: m.Text, Limit: wire.RateLimitFromPB(m.Limit)})
@@ -43,12 +47,15 @@ func (s *Service) Execute(ctx context.Context, m *wirepb.Admin) (string, error) 
 	case verb == wire.VerbGrantCreate && old != nil:
 		return "", cfs.Errorf("", cfs.Exists, `grant %q already exists: change it with "cfs admin grant set"`, want.Name)
 	case verb == wire.VerbGrantCreate:
-		return "created grant " + want.Name, s.create(ctx, &want)
+		return s.create(ctx, &want, m.Privileged)
 	case old == nil:
 		return "", cfs.Errorf("", cfs.NotFound, `there is no grant %q: see "cfs admin grant list"`, want.Name)
 	case verb == wire.VerbGrantRemove:
 		return writer{Service: s}.remove(ctx, old)
 	default:
+		if want.Unprivileged = old.Unprivileged; m.Privileged != nil {
+			want.Unprivileged = !*m.Privileged
+		}
 		return s.change(ctx, old, &want)
 	}
 }
@@ -69,27 +76,33 @@ func (s *Service) find(name string) (*cfs.Grant, error) {
 	return nil, err
 }
 
-func (s *Service) create(ctx context.Context, g *cfs.Grant) error {
+// create stores a new grant. privileged is nil unless the administrator has chosen.
+func (s *Service) create(ctx context.Context, g *cfs.Grant, privileged *bool) (string, error) {
 	if !validName.MatchString(g.Name) {
-		return cfs.Errorf("", cfs.Invalid, "invalid name %q: want up to 63 letters, digits, dots, hyphens and underscores, starting with a letter or digit", g.Name)
+		return "", cfs.Errorf("", cfs.Invalid, "invalid name %q: want up to 63 letters, digits, dots, hyphens and underscores, starting with a letter or digit", g.Name)
 	}
 	g.ID, g.Generation, g.ChangedNS, g.Ancestors = newID(), 0, 0, nil
 	if err := checkLimit(g.Limit); err != nil {
-		return err
+		return "", err
 	}
-	if err := s.prepare(ctx, g, nil, s.log.Map().Level >= cfs.LevelPolicies); err != nil {
-		return err
+	level, text := s.log.Map().Level, "created grant "+g.Name
+	if g.Unprivileged = privileged == nil || !*privileged; g.Unprivileged && level < cfs.LevelDurability {
+		g.Unprivileged = false
+		text += `; warning: it is privileged until you finish the upgrade, and run "cfs admin grant set ` + g.Name + ` --privileged=false"`
 	}
-	return writer{Service: s}.store(ctx, g)
+	if err := s.prepare(ctx, g, nil, level >= cfs.LevelPolicies); err != nil {
+		return "", err
+	}
+	return text, writer{Service: s}.store(ctx, g)
 }
 
-// change gives a grant the limit of want, and its volumes if it has any.
+// change gives a grant the limit and the privileges of want, and its volumes if it has any.
 func (s *Service) change(ctx context.Context, old, want *cfs.Grant) (string, error) {
 	if err := checkLimit(want.Limit); err != nil {
 		return "", err
 	}
 	next, text := *old, "changed grant "+old.Name
-	if next.Limit = want.Limit; len(want.Volumes) == 0 {
+	if next.Limit, next.Unprivileged = want.Limit, want.Unprivileged; len(want.Volumes) == 0 {
 		return text, writer{Service: s}.store(ctx, &next)
 	}
 	next.Volumes = want.Volumes

@@ -50,6 +50,7 @@ func value(p *repl.Policy) string {
 		add(g.Mode == cfs.GrantReadOnly, "ro %s", g.Path)
 	}
 	add(p.Dir == 0 && !p.Removed && len(p.Paths) == 0, "no paths")
+	add(p.Unprivileged, "unprivileged")
 	add(p.Limit.Ops != 0, "%d ops/s", p.Limit.Ops)
 	add(p.Limit.Bytes != 0, "%s/s", units.Format(p.Limit.Bytes))
 	add(p.Quota.Bytes == cfs.NoLimit, "unlimited bytes")

@@ -30,6 +30,8 @@ type Config struct {
 	// Fetch sends an encoded Request to the peer. It must fail while replication is paused, unless the
 	// sites keep separate policies.
 	Fetch func(ctx context.Context, request []byte) ([]byte, error)
+	// PeerLevel returns the peer's feature level, or 0 if it has not reported one yet.
+	PeerLevel func() cfs.Level
 	// SetEpoch stores a higher epoch that the peer has.
 	SetEpoch func(repl.PolicyEpoch) error
 	// FollowGrant is raftmeta.Leadership.FollowGrant.

@@ -13,6 +13,8 @@ import (
 type entry struct {
 	record
 	read repl.PolicyState // in which the peer had it
+	// hasPrivileges is the Request.Privileges with which it was read.
+	hasPrivileges bool
 }
 
 // peerTable is the copy of the peer's policies. It is safe for concurrent use.

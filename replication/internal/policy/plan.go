@@ -72,6 +72,10 @@ func (p *planner) arrived(read repl.PolicyState) bool {
 // the state in which the peer's value was read. grantInputs must cover everything that it reads.
 func (p *planner) grant(k repl.PolicyKey) change {
 	mine, theirs := p.policies.Get(k), p.peer.get(k)
+	// A change at an older peer, which knows no unprivileged grants, must not widen this one.
+	if !theirs.hasPrivileges && !theirs.Removed {
+		theirs.Unprivileged = mine.Unprivileged
+	}
 	c := change{was: mine, stored: p.policies.Grant(k.Grant)}
 	if m := p.mergeGrant(&mine, &theirs); m.needsStream() && !p.arrived(theirs.read) {
 		c.now, c.waits = m.interim, true
@@ -144,7 +148,7 @@ func (p *planner) isAtPath(g repl.GrantPath) bool { return p.local.Path(g.Root) 
 
 // bind sets change.next, unless the stored grant has the new value and the right volumes.
 func (p *planner) bind(c *change) {
-	next := &cfs.Grant{Name: c.now.Grant, Limit: c.now.Limit, Ancestors: c.now.Ancestors}
+	next := &cfs.Grant{Name: c.now.Grant, Limit: c.now.Limit, Ancestors: c.now.Ancestors, Unprivileged: c.now.Unprivileged}
 	stale := c.stored == nil || c.drop || !c.was.SameValue(&c.now)
 	if !stale && (c.waits || !c.was.Same(&c.now)) { // An earlier attempt may have ended halfway.
 		stale = slices.ContainsFunc(c.stored.Volumes, func(v cfs.GrantVolume) bool { return v.Mode == cfs.GrantClosing })

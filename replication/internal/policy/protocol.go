@@ -29,6 +29,8 @@ type Request struct {
 	Pairing uint64
 	Epoch   repl.PolicyEpoch // of the caller
 	after   cursor
+	// Privileges asks for repl.Policy.Unprivileged. Both sites need cfs.LevelDurability for that.
+	Privileges bool
 }
 
 // Code implements repl.Message.
@@ -36,6 +38,7 @@ func (x *Request) Code(c *repl.Codec) {
 	repl.Uint(c, &x.Pairing)
 	repl.Uint(c, &x.Epoch)
 	x.after.code(c)
+	c.Extension(func() bool { return x.Privileges }, func() { c.Flags(&x.Privileges) })
 }
 
 // record is a policy and its history at one site.
@@ -98,7 +101,11 @@ func readPage(ps *fsm.Policies, after cursor) *page {
 
 // Serve returns the encoded response to a request.
 func Serve(local fsm.Replica, r *Request) []byte {
-	return repl.Encode(readPage(local.Policies(), r.after))
+	p := readPage(local.Policies(), r.after)
+	for i := range p.policies {
+		p.policies[i].Unprivileged = p.policies[i].Unprivileged && r.Privileges
+	}
+	return repl.Encode(p)
 }
 
 func decodePage(b []byte) (*page, error) {

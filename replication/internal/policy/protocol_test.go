@@ -65,7 +65,7 @@ func FuzzMessages(f *testing.F) {
 		}
 		table := &peerTable{}
 		for _, x := range got.policies {
-			table.put(entry{x, got.now})
+			table.put(entry{record: x, read: got.now})
 			p := newPlanner(local, table)
 			plan := p.quota
 			if x.Dir == 0 {

@@ -27,6 +27,8 @@ type round struct {
 	mine, theirs cursor
 	epoch        repl.PolicyEpoch // of this site
 	tableEpoch   repl.PolicyEpoch // of peer
+	level        cfs.Level        // of this site
+	privileges   bool             // the Request.Privileges since the last listing began
 
 	dirty     keySet // have changed at either site
 	waiting   keySet // for another attempt; see change.waits
@@ -97,11 +99,10 @@ func (r *round) run(ctx context.Context, why trigger) result {
 // begin reads this site's epoch. It returns the site's doubt, and whether a round is needed.
 func (r *round) begin(why trigger) (doubt uint64, needed bool, err error) {
 	var state repl.PolicyState
-	var level cfs.Level
-	err = r.view(func(p *planner) { state, level, needed = p.state, p.local.Level(), r.needed(p, why) })
+	err = r.view(func(p *planner) { state, r.level, needed = p.state, p.local.Level(), r.needed(p, why) })
 	r.epoch = state.Epoch
-	if err == nil && level < cfs.LevelSharedPolicies {
-		err = ErrLevel(r.Site, level)
+	if err == nil && r.level < cfs.LevelSharedPolicies {
+		err = ErrLevel(r.Site, r.level)
 	}
 	return state.Doubt, needed, err
 }
@@ -135,8 +136,13 @@ func (r *round) merges() bool { return r.epoch.Shared() && r.epoch == r.tableEpo
 
 // fetch brings the copy of the peer's policies up to date.
 func (r *round) fetch(ctx context.Context) error {
+	// A peer of unknown level is asked too. If it is older it refuses, and the next round knows.
+	privileges := min(r.level, cmp.Or(r.PeerLevel(), r.level)) >= cfs.LevelDurability
+	if privileges != r.privileges {
+		r.privileges, r.theirs = privileges, cursor{}
+	}
 	for {
-		b, err := r.Fetch(ctx, repl.Encode(&Request{r.Pairing, r.epoch, r.theirs}))
+		b, err := r.Fetch(ctx, repl.Encode(&Request{r.Pairing, r.epoch, r.theirs, r.privileges}))
 		if err != nil {
 			return err
 		}
@@ -169,7 +175,7 @@ func (r *round) take(p *page) {
 		case x.Kind == cfs.OwnerGroup:
 			x.ID = r.IDs.GID(x.ID)
 		}
-		table.put(entry{x, p.now})
+		table.put(entry{x, p.now, r.privileges})
 		r.dirty.add(x.PolicyKey)
 		r.summary.Changes++
 	}

@@ -106,6 +106,7 @@ func (x intersection) of(a, b *repl.Policy) repl.Policy {
 	if p.Removed = a.Removed || b.Removed; p.Removed {
 		return p
 	}
+	p.Unprivileged = a.Unprivileged || b.Unprivileged
 	p.Limit = cfs.RateLimit{Ops: repl.LowerLimit(a.Limit.Ops, b.Limit.Ops, 0), Bytes: repl.LowerLimit(a.Limit.Bytes, b.Limit.Bytes, 0)}
 	var both []repl.GrantPath
 	for _, pair := range [][2]*repl.Policy{{a, b}, {b, a}} {

@@ -345,3 +345,39 @@ func TestManyQuotasTakeFewCommands(t *testing.T) {
 		}))
 	}
 }
+
+func TestPrivilegesOfAGrantReplicate(t *testing.T) {
+	a, b := sharingPair(t)
+	change := func(s *testSite, edit func(*cfs.Grant)) {
+		next := *s.storedGrant("g")
+		edit(&next)
+		s.storeGrant(s.storedGrant("g"), &next, 0)
+	}
+	restrict := func(to bool) func(*cfs.Grant) { return func(g *cfs.Grant) { g.Unprivileged = to } }
+	want := func(when string, atA, atB bool) {
+		t.Helper()
+		drain(a, b)
+		if x, y := a.storedGrant("g").Unprivileged, b.storedGrant("g").Unprivileged; x != atA || y != atB {
+			t.Errorf("%s: unprivileged is %v and %v, want %v and %v", when, x, y, atA, atB)
+		}
+	}
+	a.grant("g", rw, a.ino("p"))
+	drain(a, b)
+
+	a.peerLevel, b.peerLevel = cfs.LevelSafeguards, cfs.LevelSafeguards
+	change(a, restrict(true))
+	want("beside an older site", true, false)
+	change(b, func(g *cfs.Grant) { g.Limit.Ops = 100 })
+	want("after a change at the older site", true, false)
+	if a.storedGrant("g").Limit.Ops != 100 {
+		t.Error("the older site's change has not arrived")
+	}
+	a.peerLevel, b.peerLevel = 0, 0
+	want("after its upgrade", true, true)
+
+	change(b, restrict(false))
+	want("after a later change", false, false)
+	change(a, restrict(true))
+	change(b, func(g *cfs.Grant) { g.Limit.Ops = 200 })
+	want("after concurrent changes", true, true)
+}

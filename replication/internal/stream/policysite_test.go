@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -33,6 +34,7 @@ func (s *testSite) startMerger() {
 			}
 			return policy.Serve(s.peer.replica(), &r), nil
 		},
+		PeerLevel: func() cfs.Level { return cmp.Or(s.peerLevel, s.peer.replica().Level()) },
 		SetEpoch: func(e repl.PolicyEpoch) error {
 			s.configure(func(c *repl.Config) { c.Policies = e })
 			return nil

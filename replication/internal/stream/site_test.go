@@ -39,10 +39,11 @@ type testSite struct {
 	beforePut     func() error
 	afterServe    func(req *request, response []byte) ([]byte, error)
 
-	source  *Source
-	applier *Applier       // nil until the next step
-	merger  *policy.Merger // nil unless the sites share policies
-	events  []Event
+	source    *Source
+	applier   *Applier       // nil until the next step
+	merger    *policy.Merger // nil unless the sites share policies
+	peerLevel cfs.Level      // replaces the level that the peer reports
+	events    []Event
 
 	mergerReads int // rows that the merger has read
 

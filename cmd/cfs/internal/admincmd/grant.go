@@ -14,25 +14,31 @@ import (
 
 // grantFlags are the flags of "grant create" and "grant set".
 type grantFlags struct {
-	rw, ro []string
+	rw, ro     []string
+	privileged bool
 	rateFlags
 }
 
 // grantCommand returns "cfs admin grant".
 func (f *adminFlags) grantCommand() *cobra.Command {
 	var flags grantFlags
-	create := f.command("create NAME --rw PATH --ro PATH", "create a grant; its directories become volumes", 1, func(r *adminRun) error {
+	var create, set *cobra.Command
+	create = f.command("create NAME --rw PATH --ro PATH", "create a grant; its directories become volumes", 1, func(r *adminRun) error {
 		g, err := flags.apply(r, admin.Grant{Name: r.args[0]})
 		if err != nil {
 			return err
 		}
+		g.Privileged = flags.chosenPrivilege(create)
 		return r.printMessage(r.CreateGrant(r.ctx, g))
 	})
-	set := f.command("set NAME", "replace a grant's writable paths, read-only paths or rate limits", 1, flags.set)
+	set = f.command("set NAME", "replace a grant's writable paths, read-only paths, privileges or rate limits", 1, func(r *adminRun) error {
+		return flags.set(r, flags.chosenPrivilege(set))
+	})
 	for _, c := range []*cobra.Command{create, set} {
 		c.Long = c.Short + pathHelp
 		c.Flags().StringArrayVar(&flags.rw, "rw", nil, "a `PATH` to read and write, or \"none\"; can be repeated")
 		c.Flags().StringArrayVar(&flags.ro, "ro", nil, "a `PATH` to read, or \"none\"; can be repeated")
+		c.Flags().BoolVar(&flags.privileged, "privileged", false, "allow device nodes, file capabilities, and set-ID files of ID 0")
 		flags.add(c)
 	}
 	list := f.command("list", "list the grants", 0, func(r *adminRun) error {
@@ -40,8 +46,13 @@ func (f *adminFlags) grantCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return cli.PrintTable(r.Output, "grants", grants, []string{"GRANT", "READ-WRITE", "READ-ONLY", "OPS/S", "BYTES/S"}, func(g admin.Grant) []any {
-			return append([]any{g.Name, cmp.Or(strings.Join(g.ReadWrite, ", "), "-"), cmp.Or(strings.Join(g.ReadOnly, ", "), "-")}, rateCells(g.Limit)...)
+		return cli.PrintTable(r.Output, "grants", grants, []string{"GRANT", "READ-WRITE", "READ-ONLY", "OPS/S", "BYTES/S", "PRIVILEGED"}, func(g admin.Grant) []any {
+			privileged := "no"
+			if *g.Privileged {
+				privileged = "yes"
+			}
+			cells := append([]any{g.Name, cmp.Or(strings.Join(g.ReadWrite, ", "), "-"), cmp.Or(strings.Join(g.ReadOnly, ", "), "-")}, rateCells(g.Limit)...)
+			return append(cells, privileged)
 		})
 	})
 	remove := f.command("remove NAME", "remove a grant and its tokens, and cut its clients off; the files stay", 1, func(r *adminRun) error {
@@ -52,9 +63,17 @@ func (f *adminFlags) grantCommand() *cobra.Command {
 	return cmd
 }
 
-func (f *grantFlags) set(r *adminRun) error {
-	if f.rw == nil && f.ro == nil && !f.given() {
-		return cli.Usage("grant set", "give --rw, --ro, --limit-ops or --limit-bytes")
+// chosenPrivilege returns the value of --privileged, or nil if it was not given.
+func (f *grantFlags) chosenPrivilege(cmd *cobra.Command) *bool {
+	if !cmd.Flags().Changed("privileged") {
+		return nil
+	}
+	return &f.privileged
+}
+
+func (f *grantFlags) set(r *adminRun, privileged *bool) error {
+	if f.rw == nil && f.ro == nil && privileged == nil && !f.given() {
+		return cli.Usage("grant set", "give --rw, --ro, --privileged, --limit-ops or --limit-bytes")
 	}
 	grants, err := r.Grants(r.ctx)
 	i := slices.IndexFunc(grants, func(g admin.Grant) bool { return g.Name == r.args[0] })
@@ -67,6 +86,7 @@ func (f *grantFlags) set(r *adminRun) error {
 			return err
 		}
 	}
+	g.Privileged = privileged
 	return r.printMessage(r.SetGrant(r.ctx, g))
 }
 

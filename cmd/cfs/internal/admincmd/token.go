@@ -62,8 +62,8 @@ func (f *adminFlags) tokenCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return cli.PrintTable(r.Output, "tokens", tokens, []string{"TOKEN", "ROLE", "EXPIRES", "USES LEFT", "GRANT", "LABEL"}, func(t admin.Token) []any {
-			return []any{t.ID, roleText(t.Role, t.Service), t.Expires.Format(time.RFC3339), t.Uses, cmp.Or(t.Grant, "-"), cmp.Or(t.Label, "-")}
+		return cli.PrintTable(r.Output, "tokens", tokens, []string{"TOKEN", "ROLE", "EXPIRES", "USES LEFT", "GRANT", "LABEL", "CREATED BY"}, func(t admin.Token) []any {
+			return []any{t.ID, roleText(t.Role, t.Service), t.Expires.Format(time.RFC3339), t.Uses, cmp.Or(t.Grant, "-"), cmp.Or(t.Label, "-"), cmp.Or(t.CreatedBy, "-")}
 		})
 	})
 	remove := f.command("remove ID", "delete a token; enrolled machines keep their access", 1, func(r *adminRun) error {
@@ -90,28 +90,24 @@ func (f *adminFlags) identityCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return cli.PrintTable(r.Output, "identities", identities, []string{"KEY", "ROLE", "NODE", "NAME", "ENROLLED", "REVOKED", "GRANT"}, func(id admin.Identity) []any {
-			node, revoked := "-", "no"
-			if id.Node != 0 {
-				node = fmt.Sprint(id.Node)
-			}
-			if id.Revoked {
-				revoked = "revoked"
-			}
-			return []any{id.Key, roleText(id.Role, id.Service), node, id.Name, id.Enrolled.Format(time.RFC3339), revoked, cmp.Or(id.Grant, "-")}
-		})
+		return printIdentities(r.Output, identities)
 	}))
 	return cmd
 }
 
-// revokeCommand returns "cfs admin revoke".
-func (f *adminFlags) revokeCommand() *cobra.Command {
-	var opt admin.Options
-	cmd := f.command("revoke KEYID", "permanently reject a key's certificates, and close its connections", 1, func(r *adminRun) error {
-		return r.printMessage(r.RevokeWith(r.ctx, r.args[0], opt))
+func printIdentities(out cli.Output, identities []admin.Identity) error {
+	titles := []string{"KEY", "ROLE", "NODE", "NAME", "ENROLLED", "REVOKED", "GRANT", "ENROLLED BY"}
+	return cli.PrintTable(out, "identities", identities, titles, func(id admin.Identity) []any {
+		node, revoked := "-", "no"
+		if id.Node != 0 {
+			node = fmt.Sprint(id.Node)
+		}
+		if id.Revoked {
+			revoked = "revoked"
+		}
+		return []any{id.Key, roleText(id.Role, id.Service), node, id.Name, id.Enrolled.Format(time.RFC3339), revoked,
+			cmp.Or(id.Grant, "-"), cmp.Or(id.EnrolledBy, "-")}
 	})
-	cmd.Flags().BoolVar(&opt.Force, "force", false, "revoke a server's key even if the server is not safe to stop")
-	return cmd
 }
 
 // enrolCommand returns "cfs admin enrol".

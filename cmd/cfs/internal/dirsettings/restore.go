@@ -233,7 +233,8 @@ func (r *restorer) grants(ctx context.Context, grants []grant) {
 		all, restored := r.resolveGrant(g, Absent), r.resolveGrant(g, Restored)
 		what := fmt.Sprintf("grant %q (read and write %q, read %q)", g.Name, all.ReadWrite, all.ReadOnly)
 		if i := slices.IndexFunc(existing, func(have admin.Grant) bool { return have.Name == g.Name }); i >= 0 {
-			if have := existing[i]; have.Limit == g.Limit && containsAll(have.ReadWrite, all.ReadWrite) && containsAll(have.ReadOnly, all.ReadOnly) {
+			have := existing[i]
+			if have.Limit == g.Limit && *have.Privileged != g.Unprivileged && containsAll(have.ReadWrite, all.ReadWrite) && containsAll(have.ReadOnly, all.ReadOnly) {
 				r.report.Grants++
 			} else {
 				r.omit(what, whyDiffers)
@@ -261,7 +262,7 @@ func (r *restorer) resolveGrant(g grant, least State) admin.Grant {
 		}
 		return names
 	}
-	return admin.Grant{Name: g.Name, ReadWrite: resolve(g.ReadWrite), ReadOnly: resolve(g.ReadOnly), Limit: g.Limit}
+	return admin.Grant{Name: g.Name, ReadWrite: resolve(g.ReadWrite), ReadOnly: resolve(g.ReadOnly), Limit: g.Limit, Privileged: new(!g.Unprivileged)}
 }
 
 func containsAll(list, items []string) bool {

@@ -117,7 +117,7 @@ func (s *Settings) moved(paths map[Escaped]Escaped) *Settings {
 		return kept
 	}
 	for _, g := range s.Grants {
-		out.Grants = append(out.Grants, grant{g.Name, move(g.ReadWrite), move(g.ReadOnly), g.Limit})
+		out.Grants = append(out.Grants, grant{g.Name, move(g.ReadWrite), move(g.ReadOnly), g.Limit, g.Unprivileged})
 	}
 	return &out
 }

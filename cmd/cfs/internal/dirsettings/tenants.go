@@ -16,10 +16,11 @@ type ownerQuota struct {
 }
 
 type grant struct {
-	Name      string          `json:"name"`
-	ReadWrite []Escaped       `json:"rw,omitempty"`
-	ReadOnly  []Escaped       `json:"ro,omitempty"`
-	Limit     admin.RateLimit `json:"limit"`
+	Name         string          `json:"name"`
+	ReadWrite    []Escaped       `json:"rw,omitempty"`
+	ReadOnly     []Escaped       `json:"ro,omitempty"`
+	Limit        admin.RateLimit `json:"limit"`
+	Unprivileged bool            `json:"unprivileged,omitempty"`
 }
 
 // saveTenants adds the user and group quotas of the volumes in dir, and the grants with their paths
@@ -50,7 +51,7 @@ func (s *Settings) saveTenants(ctx context.Context, a *admin.Client, dir string,
 	}
 	grants, err := a.Grants(ctx)
 	for _, g := range grants {
-		if saved := (grant{g.Name, within(g.ReadWrite), within(g.ReadOnly), g.Limit}); saved.ReadWrite != nil || saved.ReadOnly != nil {
+		if saved := (grant{g.Name, within(g.ReadWrite), within(g.ReadOnly), g.Limit, !*g.Privileged}); saved.ReadWrite != nil || saved.ReadOnly != nil {
 			s.Grants = append(s.Grants, saved)
 		}
 	}

@@ -34,7 +34,7 @@ var handlers = [256]func(Editor, *cfs.Op) cfs.Kind{
 	cfs.OpAddToken:        func(ed Editor, op *cfs.Op) cfs.Kind { return ed.addToken(&op.Token) },
 	cfs.OpUseToken:        func(ed Editor, op *cfs.Op) cfs.Kind { return ed.useToken(&op.Token, op.Enrolled) },
 	cfs.OpSetSettings:     Editor.setSettings,
-	cfs.OpRevoke:          func(ed Editor, op *cfs.Op) cfs.Kind { return ed.revoke(op.Name) },
+	cfs.OpRevoke:          func(ed Editor, op *cfs.Op) cfs.Kind { return ed.revokeWithTokens(op.Name) },
 	cfs.OpAddAccessKey:    Editor.addAccessKey,
 	cfs.OpRemoveAccessKey: Editor.removeAccessKey,
 	cfs.OpAddDataKey:      Editor.addDataKey,

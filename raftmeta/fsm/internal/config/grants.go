@@ -39,6 +39,9 @@ func (ed Editor) setGrant(op *cfs.Op) cfs.Kind {
 	if !ok || ed.Level() < cfs.LevelTenants || g.Ancestors != nil && ed.Level() < cfs.LevelPolicies {
 		return cfs.Invalid
 	}
+	if g.Unprivileged && ed.Level() < cfs.LevelDurability {
+		return cfs.Invalid
+	}
 	switch all, old := ed.Grants(0, cfs.MaxGrants), ed.Grant(g.ID); {
 	case slices.ContainsFunc(all, func(o cfs.Grant) bool { return o.Name == g.Name && o.ID != g.ID }):
 		return cfs.Exists

@@ -58,6 +58,9 @@ func (ed Editor) addToken(k *cfs.Token) cfs.Kind {
 	if k.Grant != 0 && (k.Role != cfs.RoleClient || ed.Grant(k.Grant) == nil) {
 		return cfs.NotFound
 	}
+	if _, revoked := ed.KeyStatus(k.Creator); revoked { // The request has raced with the revocation.
+		return cfs.Denied
+	}
 	n := 0
 	var expired [][]byte
 	ed.tokens(func(key []byte, old *cfs.Token) {
@@ -97,6 +100,7 @@ func (ed Editor) useToken(k *cfs.Token, holder cfs.Enrolled) cfs.Kind {
 		if ed.Level() >= cfs.LevelPolicies {
 			holder.Token, holder.Service = k.ID, old.Service
 		}
+		holder.Creator = ed.creatorOf(holder.Key, old.Creator)
 		if kind := ed.replaceKeys(&holder); kind != cfs.KindOK {
 			return kind
 		}
@@ -158,8 +162,12 @@ func (ed Editor) enrol(holder *cfs.Enrolled) {
 }
 
 // isNeeded reports whether the cluster reads an enrolment again: replaceKeys needs those of
-// servers, and a gateway's says which service it may take.
-func isNeeded(k *cfs.Enrolled) bool { return k.Node != 0 || k.Service != "" }
+// servers, a gateway's says which service it may take, and an administrator's links the keys that
+// came from it to its own creator.
+func isNeeded(k *cfs.Enrolled) bool {
+	links := k.Role == cfs.RoleAdmin && k.Creator != ""
+	return k.Node != 0 || k.Service != "" || links
+}
 
 // tokens calls each for the tokens by ID.
 func (r Reader) tokens(each func(key []byte, k *cfs.Token)) {

@@ -72,7 +72,7 @@ func EncodeToken(k *cfs.Token) []byte {
 		e.u32(k.ExtraUses)
 		e.u64(uint64(k.Grant))
 		e.bytes([]byte(k.Label))
-		e.optionalService(k.Service)
+		e.serviceAndCreator(k.Service, k.Creator)
 	}
 	return e.b
 }
@@ -83,7 +83,7 @@ func DecodeToken(id string, b []byte) (*cfs.Token, bool) {
 	k := &cfs.Token{ID: id, Role: cfs.Role(d.u8()), ExpiresNS: int64(d.u64()), Hash: bytes.Clone(d.take(TokenHashBytes))}
 	if len(d.b) > 0 {
 		k.ExtraUses, k.Grant, k.Label = d.u32(), cfs.GrantID(d.u64()), string(d.bytes())
-		k.Service = d.optionalService()
+		k.Service, k.Creator = d.serviceAndCreator()
 		d.bad = d.bad || !isFleetToken(k)
 	}
 	return k, d.ok() && ValidToken(k)
@@ -91,12 +91,39 @@ func DecodeToken(id string, b []byte) (*cfs.Token, bool) {
 
 // isFleetToken reports whether a token has a field of cfs.LevelTenants or later.
 func isFleetToken(k *cfs.Token) bool {
-	return k.ExtraUses != 0 || k.Grant != 0 || k.Label != "" || k.Service != ""
+	return k.ExtraUses != 0 || k.Grant != 0 || k.Label != "" || k.Service != "" || k.Creator != ""
+}
+
+// serviceAndCreator ends a record with those fields of a token, without the empty ones at the end.
+func (e *Encoder) serviceAndCreator(service, creator string) {
+	if service != "" || creator != "" {
+		e.bytes([]byte(service))
+	}
+	if creator != "" {
+		e.bytes([]byte(creator))
+	}
+}
+
+func (d *decoder) serviceAndCreator() (service, creator string) {
+	if len(d.b) == 0 {
+		return "", ""
+	}
+	if service = string(d.bytes()); len(d.b) > 0 {
+		creator = string(d.bytes())
+		d.bad = d.bad || !cfs.ValidKey(creator)
+	}
+	if service != "" || creator == "" {
+		d.bad = d.bad || cfs.CheckServiceName(service) != nil
+	}
+	return service, creator
 }
 
 // ValidToken reports whether a token is well formed.
 func ValidToken(k *cfs.Token) bool {
 	if k.Service != "" && (k.Role != cfs.RoleGateway || cfs.CheckServiceName(k.Service) != nil) {
+		return false
+	}
+	if k.Creator != "" && !cfs.ValidKey(k.Creator) {
 		return false
 	}
 	return k.ID != "" && len(k.ID) <= maxTokenID && len(k.Hash) == TokenHashBytes && k.Role >= cfs.RoleStorage && k.Role <= cfs.MaxRole
@@ -142,7 +169,7 @@ func EncodeEnrolled(k *cfs.Enrolled) []byte {
 	} else {
 		e.u64(uint64(k.Grant))
 		e.bytes([]byte(k.Token))
-		e.optionalService(k.Service)
+		e.serviceAndCreator(k.Service, k.Creator)
 	}
 	return e.b
 }
@@ -153,7 +180,7 @@ func DecodeEnrolled(key string, b []byte) (*cfs.Enrolled, bool) {
 	k := &cfs.Enrolled{Key: key, Role: cfs.Role(d.u8()), Node: cfs.NodeID(d.u16()), AtNS: int64(d.u64()), Name: string(d.bytes())}
 	if len(d.b) > 8 {
 		k.Grant, k.Token = cfs.GrantID(d.u64()), string(d.bytes())
-		k.Service = d.optionalService()
+		k.Service, k.Creator = d.serviceAndCreator()
 		d.bad = d.bad || k.Token == "" || len(k.Token) > maxTokenID
 	} else {
 		k.Grant = d.optionalGrant()

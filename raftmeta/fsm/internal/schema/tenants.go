@@ -44,6 +44,12 @@ func EncodeGrant(g *cfs.Grant) []byte {
 		e.u8(uint8(ancestorMode))
 		e.bytes([]byte(a.Path))
 	}
+	if g.Unprivileged {
+		e.u32(0)
+		e.u64(0)
+		e.u8(uint8(unprivilegedMode))
+		e.bytes(nil)
+	}
 	return e.b
 }
 
@@ -56,7 +62,9 @@ func DecodeGrant(b []byte) (*cfs.Grant, bool) {
 	}
 	for len(d.b) > 0 && !d.bad {
 		v := cfs.GrantVolume{Volume: cfs.VolumeID(d.u32()), Root: cfs.Ino(d.u64()), Mode: cfs.GrantMode(d.u8()), Path: string(d.bytes())}
-		if v.Mode == ancestorMode && v.Volume == 0 {
+		if v == (cfs.GrantVolume{Mode: unprivilegedMode}) && len(d.b) == 0 {
+			g.Unprivileged = true
+		} else if v.Mode == ancestorMode && v.Volume == 0 {
 			g.Ancestors = append(g.Ancestors, cfs.GrantAncestor{Path: v.Path, Ino: v.Root})
 		} else {
 			g.Volumes, d.bad = append(g.Volumes, v), d.bad || v.Mode > cfs.GrantReadWrite || g.Ancestors != nil
@@ -69,6 +77,8 @@ func DecodeGrant(b []byte) (*cfs.Grant, bool) {
 const (
 	// ancestorMode marks an entry of a grant's record as one of its Ancestors.
 	ancestorMode cfs.GrantMode = 0xff
+	// unprivilegedMode marks an otherwise empty last entry that stands for Grant.Unprivileged.
+	unprivilegedMode cfs.GrantMode = 0xfe
 	// maxGrantAncestors has room for those of the paths that a grant is about to lose.
 	maxGrantAncestors = 2 * cfs.MaxGrantAncestors
 )
