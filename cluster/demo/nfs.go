@@ -15,9 +15,10 @@ import (
 // nfsName is the name of the demo's gateway.
 const nfsName = "nfs"
 
-// startNFS starts a gateway that exports the whole file system to this machine.
+// startNFS starts a gateway that exports the whole file system to this machine. The export is
+// insecure, because the demo and its user-space clients must work without root.
 func startNFS(ctx context.Context, c *cluster.Cluster) (*cluster.NFSGateway, error) {
-	return c.StartNFS(ctx, nfsName, "", "--export", "/(no_root_squash)")
+	return c.StartNFS(ctx, nfsName, "", "--export", "/(no_root_squash,insecure)")
 }
 
 // nfsPort returns the port of the demo's gateway, or "" if it is not running.

@@ -41,7 +41,8 @@ Options follow a client in parentheses, or follow the path and apply to all of i
 
   ro, rw (default)
   root_squash (default), no_root_squash, all_squash, anonuid=N, anongid=N
-  secure: accept only source ports below 1024 (default, except for loopback clients); insecure
+  secure (default): accept only source ports below 1024, which need privileges on the client
+  insecure: accept any port, so every user of a client can act as any other
   resolve_groups: look up a user's groups on the gateway, for more than 16 groups
 
 With --service, several machines run the same gateway, and keepalived moves the address in --listen

@@ -4,7 +4,8 @@
 //	if err != nil {
 //		return err
 //	}
-//	s, err := nfs.Start(ctx, nfs.Config{Client: c, Key: key, Exports: []nfs.Export{{Path: "/data"}}})
+//	exports := []nfs.Export{{Path: "/data", Secure: true}}
+//	s, err := nfs.Start(ctx, nfs.Config{Client: c, Key: key, Exports: exports})
 //	if err != nil {
 //		return err
 //	}

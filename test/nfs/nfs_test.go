@@ -74,7 +74,7 @@ func TestNFSStart(t *testing.T) {
 		return
 	}
 	c := harness.Start(t, func(s *cluster.Spec) {
-		s.Nodes, s.Devices, s.TLS, s.ServerArgs = 1, 1, true, []string{"--export", "/data", "--nfs-listen", "127.0.0.1"}
+		s.Nodes, s.Devices, s.TLS, s.ServerArgs = 1, 1, true, []string{"--export", "/data(insecure)", "--nfs-listen", "127.0.0.1"}
 	})
 	m := harness.Mount(t, c, "fuse")
 	for role, want := range map[cfs.Role]string{cfs.RoleClient: "--role gateway", cfs.RoleGateway: "/data"} {
@@ -98,6 +98,26 @@ func TestNFSStart(t *testing.T) {
 	metrics, err := c.NodeMetrics(t.Context(), 1)
 	if got := metrics["claudefs_nfs_bytes_total"]; err != nil || got != 4 {
 		t.Errorf("the server's metrics count %v bytes over NFS (%v), want 4", got, err)
+	}
+}
+
+// A local user must not be able to name another user with a user-space client.
+func TestNFSRefusesUnprivilegedLoopbackClient(t *testing.T) {
+	if harness.InNamespaces(t) {
+		return
+	}
+	c := harness.Start(t, func(s *cluster.Spec) { s.Nodes, s.Devices = 1, 1 })
+	g := harness.StartNFS(t, c, "default", "", "--export", "/")
+	client, err := nfsclient.Dial(t.Context(), g.Addr)
+	must(t, err)
+	defer client.Close()
+	if _, err := client.Mount(t.Context(), "/"); !errors.Is(err, nfsclient.ErrAcces) {
+		t.Errorf("a mount from an unprivileged port: %v, want %v", err, nfsclient.ErrAcces)
+	}
+	// A handle is valid on every gateway, so MOUNT alone must not be the guard.
+	root := harness.DialNFS(t, harness.StartNFS(t, c, "insecure", "", harness.ExportAll).Addr, "/").Root
+	if _, err := client.GetAttr(t.Context(), root); !errors.Is(err, nfsclient.ErrAcces) {
+		t.Errorf("GETATTR from an unprivileged port: %v, want %v", err, nfsclient.ErrAcces)
 	}
 }
 

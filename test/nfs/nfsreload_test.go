@@ -59,7 +59,7 @@ func TestNFSReload(t *testing.T) {
 	if harness.InNamespaces(t) {
 		return
 	}
-	const writable = `export = ["/(no_root_squash)", "/missing"]`
+	const writable = `export = ["/(no_root_squash,insecure)", "/missing"]`
 	addr, inner, outer := porttest.Addr(t), porttest.Addr(t), porttest.Addr(t)
 	server := startService(t, true, "", "server", "--cluster-id=reload", "--node-id=1", "--tls=off", "--listen", addr,
 		"--data-dir", harness.TempDir(t), "--device-size=256MiB", "--metrics-http=off", "--nfs-listen", inner)
@@ -74,7 +74,7 @@ func TestNFSReload(t *testing.T) {
 		u := harness.DialNFS(t, addr, "/")
 		s.reload(`export = "/(ro,typo)"`, "the previous ones still apply")
 		u.MustCreate(u.Root, addr)
-		s.reload(`export = "/(ro)"`, "exports=/(ro)")
+		s.reload(`export = "/(ro,insecure)"`, "exports=/(ro,insecure)")
 		if _, err := u.Remove(t.Context(), u.Root, addr); err != nfsclient.ErrROFS {
 			t.Errorf("a change after the reload: %v, want %v", err, nfsclient.ErrROFS)
 		}

@@ -172,9 +172,9 @@ func (p *parser) addExport(dir word, clients []word) error {
 			return err
 		}
 		for _, network := range networks {
-			// As in exports(5), users of another machine must not choose their own IDs. Loopback
-			// clients are usually user-space programs, which cannot bind a low port.
-			opts := options{secure: !network.Addr().IsLoopback()}
+			// The gateway believes the IDs that a client sends, so as in exports(5) the client must be
+			// privileged. That holds on loopback too, where every local user can connect.
+			opts := options{secure: true}
 			for _, text := range []string{dir.options, client.options} {
 				if opts, err = parseOptions(opts, text); err != nil {
 					return err

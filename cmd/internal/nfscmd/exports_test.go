@@ -35,8 +35,10 @@ func describe(l *exportList) string {
 
 var validExports = map[string]string{
 	"":                                        "",
-	"/data/":                                  "/data [::1/128 127.0.0.0/8]",
-	"/data(ro)":                               "/data [::1/128 127.0.0.0/8] ro",
+	"/data/":                                  "/data [::1/128 127.0.0.0/8] secure",
+	"/data(ro)":                               "/data [::1/128 127.0.0.0/8] ro secure",
+	"/data(insecure)":                         "/data [::1/128 127.0.0.0/8]",
+	"/d 127.0.0.1 ::1(insecure)":              "/d [::1/128]; /d [127.0.0.1/32] secure",
 	"/ *(no_root_squash)":                     "/ [0.0.0.0/0 ::/0] secure none",
 	`"/a b,(c)" 10.0.0.1`:                     "/a b,(c) [10.0.0.1/32] secure",
 	"/d 10.0.0.1,10.0.0.2,":                   "/d [10.0.0.1/32 10.0.0.2/32] secure",
@@ -46,8 +48,8 @@ var validExports = map[string]string{
 	"/d 10.0.0.0/8 10.0.0.5(ro)":              "/d [10.0.0.5/32] ro secure; /d [10.0.0.0/8] secure",
 	"/d(ro,secure) 10.0.0.1 10.0.0.2(rw)":     "/d [10.0.0.1/32] ro secure; /d [10.0.0.2/32] secure",
 	"/d(insecure) 10.0.0.1 127.0.0.1(secure)": "/d [10.0.0.1/32]; /d [127.0.0.1/32] secure",
-	"/a ::1(resolve_groups,ro),/b ::1":        "/a [::1/128] ro groups; /b [::1/128]",
-	"/d ::1(all_squash,no_root_squash,anonuid=7,anongid=8)": "/d [::1/128] all 7:8",
+	"/a ::1(resolve_groups,ro),/b ::1":        "/a [::1/128] ro secure groups; /b [::1/128] secure",
+	"/d ::1(all_squash,no_root_squash,anonuid=7,anongid=8)": "/d [::1/128] secure all 7:8",
 }
 
 var invalidExports = map[string]string{

@@ -24,7 +24,7 @@ type enterFunc func(ctx context.Context, dir string) (driver, error)
 // startNFS returns a function that starts a gateway, and mounts it with one version of NFS.
 func startNFS(mount func(context.Context, *nfsclient.Client) (enterFunc, error)) startFunc {
 	return func(ctx context.Context, c *cluster.Cluster, name string, uid int) (*instance, error) {
-		g, err := c.StartNFS(ctx, name, "", "--export", "/")
+		g, err := c.StartNFS(ctx, name, "", "--export", "/(insecure)")
 		if err != nil {
 			return nil, err
 		}

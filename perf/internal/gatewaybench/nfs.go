@@ -87,7 +87,7 @@ type nfsLoad struct {
 
 func connectNFS(ctx context.Context, r *jobRun) (*nfsLoad, error) {
 	addr, err := r.startGateway(ctx, func() (*cluster.Gateway, error) {
-		return r.cluster.StartNFS(ctx, Gateway, "", "--export", "/(no_root_squash)")
+		return r.cluster.StartNFS(ctx, Gateway, "", "--export", "/(no_root_squash,insecure)")
 	})
 	if err != nil {
 		return nil, err

@@ -9,8 +9,8 @@ import (
 	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 )
 
-// ExportAll makes a gateway export the whole file system.
-const ExportAll = "--export=/(no_root_squash)"
+// ExportAll makes a gateway export the whole file system, also to user-space clients.
+const ExportAll = "--export=/(no_root_squash,insecure)"
 
 // StartNFS starts a gateway whose log is printed if the test fails.
 func StartNFS(t *testing.T, c *cluster.Cluster, name, addr string, args ...string) *cluster.NFSGateway {
