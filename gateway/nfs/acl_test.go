@@ -1,6 +1,7 @@
 package nfs
 
 import (
+	"errors"
 	"reflect"
 	"slices"
 	"testing"
@@ -99,22 +100,44 @@ func TestLargeACLs(t *testing.T) {
 func TestChmodOfFileWithACL(t *testing.T) {
 	g, ctx := start(t, Config{}), t.Context()
 	h := value(g.As(alice).Create(ctx, g.root, "f", nc.Mode(0o600), true)).Handle
-	for _, c := range []struct{ shown, asked, mask uint32 }{
-		{0o600, 0o700, 6}, {0o600, 0o600, 0}, {0o600, 0o400, 0}, {0o600, 0o500, 0},
-		{0o600, 0o604, 6}, {0o600, 0o640, 4}, {0o700, 0o700, 0},
-		{0o640, 0o740, 6}, {0o640, 0o640, 6}, {0o640, 0o700, 0}, {0o640, 0o604, 0}, {0o640, 0o650, 5}, {0o600, 0o4700, 0},
+	// The team may read and write, so the mask has more than the mode shows unless that is 0660.
+	for _, c := range []struct {
+		shown            uint32
+		applied, refused []uint32
+	}{
+		{0o600, []uint32{0o600, 0o400, 0o500, 0o640, 0o711}, []uint32{0o700, 0o604, 0o4700}},
+		{0o700, []uint32{0o700, 0o600}, []uint32{0o2700}},
+		{0o640, []uint32{0o640, 0o440, 0o700, 0o604, 0o650}, []uint32{0o740, 0o644}},
+		{0o660, []uint32{0o760, 0o664, 0o640}, nil},
 	} {
-		acl := teamACL(c.shown>>3&7, 6, 0)
-		acl[0][1] = c.shown >> 6
-		must(t, g.SetACL(ctx, h, nc.ACLs{Access: acl}))
-		if mode := value(g.GetAttr(ctx, h)).Mode; mode != c.shown {
-			t.Errorf("mode = %o, want %o", mode, c.shown)
-		}
-		value(g.As(alice).SetAttr(ctx, h, nc.Mode(c.asked)))
-		if mask := value(g.GetACL(ctx, h)).Access[3][1]; mask != c.mask {
-			t.Errorf("chmod %o of a file shown as %o: mask = %o, want %o", c.asked, c.shown, mask, c.mask)
+		for _, asked := range slices.Concat(c.applied, c.refused) {
+			acl := teamACL(c.shown>>3&7, 6, 0)
+			acl[0][1] = c.shown >> 6
+			must(t, g.SetACL(ctx, h, nc.ACLs{Access: acl}))
+			before := value(g.GetAttr(ctx, h))
+			if before.Mode != c.shown {
+				t.Errorf("mode = %o, want %o", before.Mode, c.shown)
+			}
+			_, err := g.As(alice).SetAttr(ctx, h, nc.SetAttr{Mode: &asked, Size: new(before.Size + 1)})
+			if slices.Contains(c.refused, asked) {
+				if after := value(g.GetAttr(ctx, h)); !errors.Is(err, nc.ErrPerm) || after != before {
+					t.Errorf("chmod %o of %+v: %v and %+v, want a refusal and no change", asked, before, err, after)
+				}
+			} else {
+				must(t, err)
+				acl[0][1], acl[3][1], acl[4][1] = asked>>6&7, asked>>3&7, asked&7
+			}
+			g.wantACLs(h, nc.ACLs{Access: acl})
 		}
 	}
+}
+
+func TestAmbiguousChmodOnReadOnlyExport(t *testing.T) {
+	g, ctx := start(t, Config{}), t.Context()
+	h := value(g.As(alice).Create(ctx, g.root, "f", nc.Mode(0o600), true)).Handle
+	must(t, g.SetACL(ctx, h, nc.ACLs{Access: teamACL(0, 6, 0)}))
+	must(t, g.server.SetExports(ctx, []Export{{Path: g.path(), ReadOnly: true}}))
+	wantErr(t, errOf(g.As(alice).SetAttr(ctx, h, nc.Mode(0o700))), nc.ErrROFS)
 }
 
 func FuzzACLCall(f *testing.F) {

@@ -104,7 +104,8 @@ func checkACLs(t *testing.T, dir string) {
 	const script = `
 		show() { echo "$1: $(getfacl -cnE "$1" | xargs)"; }
 		umask 022 && mkdir team && cd team && setfacl -m g:2000:rwx,d:g:2000:rwx,d:o::- . && show .
-		echo a > new && chmod u+x new && show new
+		echo a > new && if chmod u+x new 2>/dev/null; then echo "not refused"; fi && show new
+		setfacl -n -m u::rwx new && show new
 		mkdir sub && show sub
 		echo a > taken && setfacl -x g:2000 taken && sed -i s/a/b/ taken && show taken
 		echo a > one && setfacl --set u::rw,u:1002:rw,g::-,o::- one && sed -i s/a/b/ one && cp -p one ../copy && show ../copy
@@ -114,6 +115,7 @@ func checkACLs(t *testing.T, dir string) {
 	cmd.Dir, cmd.SysProcAttr = dir, &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 1001, Gid: 1001}}
 	const defaults = "default:user::rwx default:group::r-x default:group:2000:rwx default:mask::rwx default:other::---"
 	const want = ".: user::rwx group::r-x group:2000:rwx mask::rwx other::r-x " + defaults + `
+new: user::rw- group::r-x group:2000:rwx mask::rw- other::---
 new: user::rwx group::r-x group:2000:rwx mask::rw- other::---
 sub: user::rwx group::r-x group:2000:rwx mask::rwx other::--- ` + defaults + `
 taken: user::rw- group::r-x other::---

@@ -31,26 +31,29 @@ func (d *difference) covers(frontEnd string, v verdict, tr *trial) bool {
 
 var nfs, nfs4, smb, s3 = []string{"NFSv3", "NFSv4"}, []string{"NFSv4"}, []string{"SMB"}, []string{"S3"}
 
-// differences has only two entries that give more. The manual of NFS states both.
+// differences has only one entry that gives more. The manual of NFS states it.
 var differences = []difference{
-	{nfs, givesMore, []operation{opChmod}, "a chmod that repeats the group bits shown keeps the ACL's mask", func(tr *trial) bool {
-		shown := tr.old.access.parsed().PlainMode()
-		onlyAddsExec := tr.mode != shown && tr.mode == shown|0o100
-		isPrivate := tr.mode&0o077 == 0 && !onlyAddsExec
-		return tr.old.hasMask() && tr.mode&0o070 == shown&0o070 && !isPrivate
-	}},
 	{nfs4, givesMore, []operation{opCopy}, "a copy inherits the directory's default ACL, and the client cannot remove it",
 		func(tr *trial) bool { return tr.dir.defaults != nil && !tr.dir.defaults.parsed().IsMode() }},
 
 	{nfs4, givesLess, []operation{opCopy}, "a copy has the narrowed mode and an inherited ACL, not the ACL of its original",
 		func(tr *trial) bool { return tr.old.hasMask() || tr.dir.defaults != nil }},
-	{nfs, givesLess, []operation{opAddExec}, "the client sends back the narrowed bits of others, and a chmod that changes nothing can make a file private",
+	{nfs, refusesChange, []operation{opChmod, opAddExec}, "a mode that only adds to the one shown, and nothing for the group, may not be meant to reduce the mask",
 		func(tr *trial) bool {
-			shown := tr.old.access.parsed().PlainMode()
-			return shown&0o007 != tr.old.access.parsed().Mode()&0o007 || shown&0o177 == 0o100
+			stored, shown := tr.old.access.parsed().Mode(), tr.old.access.parsed().PlainMode()
+			asked := tr.mode
+			if tr.op == opAddExec {
+				asked = shown | 0o100
+			}
+			onlyAdds := asked != shown && asked&shown == shown
+			return onlyAdds && asked&0o070 == shown&0o070 && stored&0o070 != shown&0o070
 		}},
-	{nfs, givesLess, []operation{opChmod}, "the mask stays, so the named entries stay in force; a mask without permissions would suspend them",
-		func(tr *trial) bool { return tr.old.hasMask() && tr.mode&0o070 == 0 }},
+	{nfs, givesLess, []operation{opAddExec}, "the client sends back the narrowed bits of others, and those of the group if the owner could already execute",
+		func(tr *trial) bool {
+			stored, shown := tr.old.access.parsed().Mode(), tr.old.access.parsed().PlainMode()
+			repeatsNarrowedMode := shown&0o100 != 0 && shown != stored
+			return shown&0o007 != stored&0o007 || repeatsNarrowedMode
+		}},
 	{smb, refusesChange, []operation{opDelete}, "Samba lists a directory to see that it is empty",
 		func(tr *trial) bool { return tr.old.isDir && !tr.may(&tr.old, perm.Read) }},
 	{smb, refusesChange, []operation{opRename}, "Samba renames a directory only in one that the caller may list",

@@ -84,6 +84,8 @@ var knownTrials = func() (trials []*trial) {
 	shared := inode{gid: 3001, access: mode(7, 7, 5), special: 0o2000, isDir: true}
 	teamDir := inode{uid: caller.id, access: mode(7, 5, 5), defaults: team, isDir: true}
 	own, teamFile := inode{uid: caller.id, gid: caller.id, access: mode(6, 4, 0)}, inode{uid: caller.id, access: team}
+	readableTeamFile := inode{uid: caller.id, access: slices.Clone(team)}
+	readableTeamFile.access[1][1] = 4
 	for _, tr := range []trial{
 		{op: opChown, dir: closed, old: scratch, owner: caller},
 		{op: opDelete, dir: closed, old: scratch},
@@ -94,6 +96,8 @@ var knownTrials = func() (trials []*trial) {
 		{op: opCopy, dir: teamDir, old: own},
 		{op: opChmod, dir: teamDir, old: teamFile, mode: 0o700},
 		{op: opChmod, dir: teamDir, old: teamFile, mode: 0o600},
+		{op: opChmod, dir: teamDir, old: readableTeamFile, mode: 0o640},
+		{op: opChmod, dir: teamDir, old: readableTeamFile, mode: 0o440},
 	} {
 		tr.caller = caller
 		trials = append(trials, &tr)

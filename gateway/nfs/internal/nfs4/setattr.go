@@ -116,6 +116,10 @@ func (c *compound) setAttr(ctx context.Context) nfsstat.Status {
 	// The size is set apart if the stateid, and not the file's mode, is what permits that.
 	var done proto.Bitmap
 	if io != nil && !id.Anonymous() {
+		// A refused mode must leave the size alone.
+		if err := c.current.CheckChmod(ctx, c.cred(), ch.Change); err != nil {
+			return c.status(err)
+		}
 		if err := io.Truncate(ctx, c.cred(), c.current.Ino, ch.To.Size); err != nil {
 			return c.status(err)
 		}
