@@ -3,6 +3,8 @@ package nfs
 import (
 	"bytes"
 	"log/slog"
+	"maps"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -14,6 +16,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	nc "github.com/claudefs/claudefs/internal/verify/nfsclient"
 	"github.com/claudefs/claudefs/perm"
 	"github.com/claudefs/claudefs/vfs"
@@ -122,6 +125,48 @@ func TestHandlesAreAuthenticatedAndConfined(t *testing.T) {
 	want[exports[2].Path] = []string{"127.0.0.2/32"}
 	if got := value(g.Exports(ctx)); !reflect.DeepEqual(got, want) {
 		t.Errorf("exports = %v, want %v", got, want)
+	}
+}
+
+// remoteListener makes connections seem to go between two other addresses.
+type remoteListener struct {
+	net.Listener
+	from, to net.Addr
+}
+
+type remoteConn struct {
+	net.Conn
+	listener remoteListener
+}
+
+func (l remoteListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	return remoteConn{conn, l}, err
+}
+
+func (c remoteConn) RemoteAddr() net.Addr { return c.listener.from }
+func (c remoteConn) LocalAddr() net.Addr  { return c.listener.to }
+
+func TestExportsAreListedOnlyToTheirClients(t *testing.T) {
+	c := env.Connect(t, client.Config{})
+	network := func(text string) []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix(text)} }
+	team, other, local := newDir(t, c), newDir(t, c), newDir(t, c)
+	exports := []Export{
+		{Path: team, Clients: network("192.0.2.0/28"), Secure: true}, {Path: other, Clients: network("192.0.2.16/28")}, {Path: local},
+	}
+	tcp := func(host string) net.Addr { return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(host + ":40000")) }
+	const gatewayAddr = "192.0.2.200"
+	for from, want := range map[string][]string{
+		"192.0.2.1": {team}, "192.0.2.100": nil, gatewayAddr: {team, other, local}, "127.0.0.1": {team, other, local},
+	} {
+		listener := remoteListener{value(env.Listen("tcp", "127.0.0.1:0")), tcp(from), tcp(gatewayAddr)}
+		s := value(Start(t.Context(), Config{Client: c, Key: []byte(nfstest.Key), Exports: exports, Listener: listener}))
+		listed := value(nc.New(env.DialFrom(t, "127.0.0.1", s.Addr().String())).Exports(t.Context()))
+		slices.Sort(want)
+		if got := slices.Sorted(maps.Keys(listed)); !slices.Equal(got, want) {
+			t.Errorf("%s is shown %q, want %q", from, got, want)
+		}
+		must(t, s.Close(t.Context()))
 	}
 }
 

@@ -65,6 +65,14 @@ func (t *Table) Missing() int { return len(t.missing) }
 // All returns the exports in the order of their configuration. The caller must not modify them.
 func (t *Table) All() []*Export { return t.exports }
 
+// VisibleTo returns the exports that may be shown to a caller who has connected to the address
+// gateway: all of them on the gateway's own machine, and elsewhere those that list the caller. The
+// source port does not matter, because showmount(8) runs without privileges.
+func (t *Table) VisibleTo(caller, gateway netip.Addr) []*Export {
+	isLocal := caller.IsLoopback() || caller == gateway
+	return slices.DeleteFunc(slices.Clone(t.exports), func(e *Export) bool { return !isLocal && !e.lists(caller) })
+}
+
 // Match returns the export with the longest path that contains p and admits the client, and the
 // rest of p below it. It returns nil if there is none.
 func (t *Table) Match(p string, from netip.AddrPort) (best *Export, rest string) {

@@ -162,9 +162,9 @@ func (s *Server) dump(ctx context.Context, c *rpc.Call) error {
 	return nil
 }
 
-// list lists all exports with their clients.
+// list lists the exports that the caller may know of, with their clients.
 func (s *Server) list(ctx context.Context, c *rpc.Call) error {
-	size, exports := 4, s.exports.Table().All()
+	size, exports := 4, s.exports.Table().VisibleTo(c.From.Addr(), c.To.Addr())
 	for _, e := range exports {
 		size += 16 + len(e.Path) + maxHostBytes*(1+len(e.Clients))
 	}
