@@ -29,10 +29,10 @@ const staleIndexLag = time.Minute
 const queryHelp = `Run one SELECT statement on the index of "cfs mgmt", or a ready report. The dialect is
 DuckDB's. With "-" as SQL, the statement is read from standard input.
 
-The view "files" has a row for each name that you could list. Its columns are path, name, type,
-size, allocated, uid, gid, mode, atime, mtime, ctime, btime, volume, parent, depth, extension,
-ino, nlink, link, name_bytes, mtime_ns and ctime_ns. Add "WHERE link = 0" to count a hard-linked
-file once.
+The view "files" has a row for each name that you could list, starting from / or from a directory
+that you own. Its columns are path, name, type, size, allocated, uid, gid, mode, atime, mtime,
+ctime, btime, volume, parent, depth, extension, ino, nlink, link, name_bytes, mtime_ns and
+ctime_ns. Add "WHERE link = 0" to count a hard-linked file once.
 
 Administrators also have the views "deleted" and "deleted_gaps"; see "cfs query deleted".
 

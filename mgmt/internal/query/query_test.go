@@ -101,7 +101,7 @@ func sampleIndex(t *testing.T) *index.Snapshot {
 		dir(2, 1, "old-secret", alice, 0o700),
 		dir(3, 1, "bob", bob, 0o700),
 		dir(4, 1, "search-only", root, 0o711),
-		dir(5, 4, "inner", root, 0o755),
+		dir(5, 4, "secret-inner", root, 0o755),
 		dir(6, 1, "read-only", root, 0o744),
 		with(dir(7, 1, "acl", root, 0o770), func(r *index.Row) { r.ACL = userACL(alice.UID, 5) }),
 		dir(8, 1, "group", cfs.Cred{GID: 500}, 0o750),
@@ -111,7 +111,7 @@ func sampleIndex(t *testing.T) *index.Snapshot {
 		file(20, 2, "a.TXT", alice, 1),
 		file(21, 3, "secret-b", bob, 200),
 		file(22, 4, "secret-s", root, 3),
-		file(23, 5, "i", root, 4),
+		file(23, 5, "secret-i", root, 4),
 		file(24, 6, "secret-r", root, 5),
 		with(file(25, 7, "c", root, 60), func(r *index.Row) { r.Atime = recent }),
 		file(26, 8, "secret-g", root, 7),
@@ -170,13 +170,13 @@ func wantError(t *testing.T, err error, kind cfs.Kind, text string) {
 func TestFilesView(t *testing.T) {
 	e, snap := newEngine(t, Config{}), sampleIndex(t)
 	for _, caller := range []cfs.Cred{root, alice} {
-		r, err := e.SQL(t.Context(), snap, caller, "FROM files WHERE ino IN (1, 2, 20, 23) ORDER BY ino; -- comment", 0)
+		r, err := e.SQL(t.Context(), snap, caller, "FROM files WHERE ino IN (1, 2, 4, 20) ORDER BY ino; -- comment", 0)
 		const times = `"1970-01-01T00:00:00Z" "1970-01-01T00:00:00Z" "1970-01-01T00:00:00Z" "1970-01-01T00:00:00Z"`
 		wantRows(t, r, err,
 			`"/" "" "dir" 4096 4096 0 0 493 `+times+` "/" null 0 "" 1 1 0 "" 0 0`,
 			`"/alice" "alice" "dir" 4096 4096 70001 70001 448 `+times+` "/alice" "/" 1 "" 2 1 0 "alice" 0 0`,
-			`"/alice/a.TXT" "a.TXT" "file" 100 100 70001 70001 384 `+times+` "/alice" "/alice" 2 "txt" 20 1 0 "a.TXT" 0 0`,
-			`"/search-only/inner/i" "i" "file" 4 4 0 0 384 `+times+` "/" "/search-only/inner" 3 "" 23 1 0 "i" 0 0`)
+			`"/search-only" "search-only" "dir" 4096 4096 0 0 457 `+times+` "/" "/" 1 "" 4 1 0 "search-only" 0 0`,
+			`"/alice/a.TXT" "a.TXT" "file" 100 100 70001 70001 384 `+times+` "/alice" "/alice" 2 "txt" 20 1 0 "a.TXT" 0 0`)
 		var names []string
 		for _, c := range r.Columns {
 			names = append(names, c.Name)
@@ -190,20 +190,20 @@ func TestFilesView(t *testing.T) {
 
 func TestVisibility(t *testing.T) {
 	e, snap := newEngine(t, Config{}), sampleIndex(t)
-	const everyone = "/ /acl /alice /bad-acl /bob /group /read-only /search-only /search-only/inner/i"
+	const everyone = "/ /acl /alice /bad-acl /bob /group /read-only /search-only"
 	for _, tc := range []struct {
 		caller cfs.Cred
 		more   string
 		bytes  int
 	}{
-		{alice, "/acl/c /alice/a.TXT /alice/kept /alice/link1 /alice/link2", 1194},
-		{bob, "/bob/secret-b /bob/secret-link /bob/secret-open /bob/secret-open/secret-o /group/secret-g", 1219},
-		{cfs.Cred{UID: 9, GID: 9}, "", 4},
+		{alice, "/acl/c /alice/a.TXT /alice/kept /alice/link1 /alice/link2", 1190},
+		{bob, "/bob/secret-b /bob/secret-link /bob/secret-open /bob/secret-open/secret-o /group/secret-g", 1215},
+		{cfs.Cred{UID: 9, GID: 9}, "", 0},
 	} {
 		paths := strings.Fields(everyone + " " + tc.more)
 		slices.Sort(paths)
 		r, err := e.SQL(t.Context(), snap, tc.caller,
-			"SELECT string_agg(path, ' ' ORDER BY path), sum(size) FILTER (link = 0 AND type = 'file') FROM files", 0)
+			"SELECT string_agg(path, ' ' ORDER BY path), coalesce(sum(size) FILTER (link = 0 AND type = 'file'), 0) FROM files", 0)
 		wantRows(t, r, err, fmt.Sprintf("%q %d", strings.Join(paths, " "), tc.bytes))
 	}
 }
@@ -240,22 +240,23 @@ func TestReports(t *testing.T) {
 	}{
 		{root, Report{Name: "top-users"}, []string{`70002 null 2 2 1200 1200`, `70001 null 3 1 138 138`, `0 "root" 6 7 79 79`}},
 		{root, Report{Name: "top-users", Path: "/alice/", Limit: 1}, []string{`70002 null 1 0 1000 1000`}},
-		{alice, Report{Name: "top-users"}, []string{`70002 null 1 1 1000 1000`, `70001 null 2 1 130 130`, `0 "root" 2 5 64 64`}},
+		{alice, Report{Name: "top-users"}, []string{`70002 null 1 1 1000 1000`, `70001 null 2 1 130 130`, `0 "root" 1 5 60 60`}},
 		{root, Report{Name: "top-dirs", Limit: 4}, []string{`"/bob" 3 1 1208 1208`, `"/alice" 2 0 130 130`, `"/acl" 1 0 60 60`, `"/bob/secret-open" 1 0 8 8`}},
 		{root, Report{Name: "top-dirs", Limit: 4, Depth: 1}, []string{`"/bob" 3 1 1208 1208`, `"/alice" 2 0 130 130`, `"/acl" 1 0 60 60`, `"/search-only" 2 2 7 7`}},
 		{alice, Report{Name: "top-dirs"}, []string{
-			`"/alice" 3 0 1130 1130`, `"/acl" 1 0 60 60`, `"/search-only" 1 0 4 4`, `"/search-only/inner" 1 0 4 4`,
-			`"/bad-acl" 0 0 0 0`, `"/bob" 0 0 0 0`, `"/group" 0 0 0 0`, `"/read-only" 0 0 0 0`,
+			`"/alice" 3 0 1130 1130`, `"/acl" 1 0 60 60`,
+			`"/bad-acl" 0 0 0 0`, `"/bob" 0 0 0 0`, `"/group" 0 0 0 0`, `"/read-only" 0 0 0 0`, `"/search-only" 0 0 0 0`,
 		}},
 		{root, Report{Name: "largest", Limit: 2}, []string{`"/bob/secret-link" 1000 1000 70002` + epoch, `"/bob/secret-b" 200 200 70002` + epoch}},
 		{alice, Report{Name: "largest", Limit: 2}, []string{`"/alice/link1" 1000 1000 70002` + epoch, `"/alice/a.TXT" 100 100 70001` + epoch}},
-		{alice, Report{Name: "cold", Path: "/search-only"}, []string{`"/search-only/inner/i" 4 4 0` + epoch + epoch + " false"}},
+		{alice, Report{Name: "cold", Path: "/search-only"}, nil},
+		{alice, Report{Name: "cold", Path: "/search-only/secret-inner"}, []string{`"/search-only/secret-inner/secret-i" 4 4 0` + epoch + epoch + " false"}},
 		{alice, Report{Name: "cold", Path: "/acl"}, nil},
 		{root, Report{Name: "children", Path: "/bob"}, []string{
 			`"secret-link" "/bob/secret-link" "file" 1 0 1000 1000`, `"secret-b" "/bob/secret-b" "file" 1 0 200 200`,
 			`"secret-open" "/bob/secret-open" "dir" 1 0 8 8`,
 		}},
-		{alice, Report{Name: "children", Limit: 1}, []string{`"alice" "/alice" "dir" 3 0 1130 1130`, `null null "other" 2 6 64 64`}},
+		{alice, Report{Name: "children", Limit: 1}, []string{`"alice" "/alice" "dir" 3 0 1130 1130`, `null null "other" 1 6 60 60`}},
 	} {
 		t.Run(fmt.Sprint(tc.caller.UID, tc.report), func(t *testing.T) {
 			r, err := e.Report(t.Context(), snap, tc.caller, tc.report)

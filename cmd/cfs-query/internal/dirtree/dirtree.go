@@ -8,6 +8,11 @@
 //		}
 //	}
 //
+// The user knows a directory's name if its parent is listable, if the user owns it, or if the user
+// has passed it to Resolve. A directory is listable if the user knows it, and may read and search
+// it. Permission alone is not enough: a directory of mode 0711 protects everything whose name the
+// user cannot guess. Paths have "..." in place of each name that the user does not know.
+//
 // The cost is linear in the number of directories, however deep the tree is.
 package dirtree
 
@@ -24,7 +29,8 @@ import (
 // chain of directories would take memory quadratic in its length.
 const MaxPathBytes = 8192
 
-// elision replaces the components between the first MaxPathBytes and the last directory.
+// elision replaces a name that the user does not know, and the components between the first
+// MaxPathBytes and the last directory.
 const elision = "..."
 
 // Dir is a directory's row in the index.
@@ -37,15 +43,17 @@ type Dir struct {
 
 // Node is a directory whose ancestors the user may search.
 type Node struct {
-	Ino        uint64
-	Name       string
-	Parent     *Node // nil for the root
-	Volume     *Node // the nearest volume at or above this directory
-	Index      int   // a number below Tree.Len that no other node has
-	Depth      int32 // 0 for the root
-	Searchable bool
-	Listable   bool // the user may read and search it, so its entries are visible
+	Ino      uint64
+	Parent   *Node // nil for the root
+	Volume   *Node // the nearest volume at or above this directory
+	Index    int   // a number below Tree.Len that no other node has
+	Depth    int32 // 0 for the root
+	Known    bool  // the user knows its name
+	Listable bool  // the user knows it, and may read and search it, so its entries are visible
 
+	maySearch, mayList bool // by the mode and the ACL alone
+
+	name           string
 	child, sibling *Node
 	prefix         *Node // the deepest ancestor whose path fits in MaxPathBytes
 	pathBytes      int   // the length of the complete path, with a final slash
@@ -62,12 +70,13 @@ func New(dirs []Dir, caller cfs.Cred, volumes []uint64) *Tree {
 	nodes := make([]Node, len(dirs))
 	byIno := make(map[uint64]*Node, len(dirs))
 	for i, d := range dirs {
-		nodes[i] = Node{Ino: d.Ino, Name: d.Name, Index: i}
-		nodes[i].Searchable, nodes[i].Listable = access(d, caller)
+		// Without the rule for owners, a /home of mode 0711 would hide every user's own files.
+		nodes[i] = Node{Ino: d.Ino, Index: i, Known: d.UID == caller.UID, name: d.Name}
+		nodes[i].maySearch, nodes[i].mayList = access(d, caller)
 		byIno[d.Ino] = &nodes[i]
 	}
 	for i, d := range dirs {
-		if n, parent := &nodes[i], byIno[d.Parent]; parent != nil && parent.Searchable && d.Ino != uint64(cfs.RootIno) {
+		if n, parent := &nodes[i], byIno[d.Parent]; parent != nil && parent.maySearch && d.Ino != uint64(cfs.RootIno) {
 			n.Parent, n.sibling, parent.child = parent, parent.child, n
 		}
 	}
@@ -77,10 +86,14 @@ func New(dirs []Dir, caller cfs.Cred, volumes []uint64) *Tree {
 		}
 	}
 	t := &Tree{root: byIno[uint64(cfs.RootIno)], size: len(dirs)}
+	t.inheritAll()
+	return t
+}
+
+func (t *Tree) inheritAll() {
 	for n := range t.Walk(t.root) {
 		n.inherit()
 	}
-	return t
 }
 
 // access reports whether the caller may search and list a directory. Like the kernel, it checks the
@@ -101,11 +114,13 @@ func access(d Dir, caller cfs.Cred) (search, list bool) {
 // inherit sets the fields that depend on the parent.
 func (n *Node) inherit() {
 	p := n.Parent
+	n.Known = n.Known || p == nil || p.Listable
+	n.Listable = n.Known && n.mayList
 	if p == nil {
 		n.pathBytes = 1
 		return
 	}
-	n.Depth, n.pathBytes, n.prefix = p.Depth+1, p.pathBytes+len(n.Name)+1, p
+	n.Depth, n.pathBytes, n.prefix = p.Depth+1, p.pathBytes+len(n.Name())+1, p
 	if p.pathBytes > MaxPathBytes {
 		n.prefix = p.prefix
 	}
@@ -139,25 +154,47 @@ func (t *Tree) Walk(top *Node) iter.Seq[*Node] {
 	}
 }
 
-// Resolve returns the directory at a clean absolute path. Like the kernel, it does not reveal
-// whether a name exists in a directory that the user may not search.
+// Resolve returns the directory at a clean absolute path that the user has named, and makes the
+// path's directories known. Like the kernel, it does not reveal whether a name exists in a
+// directory that the user may not search.
 func (t *Tree) Resolve(path string) (*Node, error) {
 	n := t.root
 	for name := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' }) {
-		if n == nil || !n.Searchable {
+		if n == nil || !n.maySearch {
 			break
 		}
-		for n = n.child; n != nil && n.Name != name; {
+		for n = n.child; n != nil && n.name != name; {
 			n = n.sibling
 		}
 	}
 	switch {
 	case n == nil:
 		return nil, cfs.Errorf("", cfs.NotFound, "%q is not a directory in the index", path)
-	case !n.Searchable:
+	case !n.maySearch:
 		return nil, cfs.Errorf("", cfs.Access, "%q: permission denied", path)
 	}
+	t.learn(n)
 	return n, nil
+}
+
+// learn makes a directory and its ancestors known.
+func (t *Tree) learn(n *Node) {
+	changed := false
+	for ; n != nil; n = n.Parent {
+		changed = changed || !n.Known
+		n.Known = true
+	}
+	if changed {
+		t.inheritAll()
+	}
+}
+
+// Name returns the directory's name, or "..." if the user does not know it.
+func (n *Node) Name() string {
+	if !n.Known {
+		return elision
+	}
+	return n.name
 }
 
 // Subdirs yields the directories in n.
@@ -189,7 +226,7 @@ func (n *Node) writePath(b *strings.Builder) {
 		b.WriteString("/" + elision)
 	}
 	b.WriteByte('/')
-	b.WriteString(n.Name)
+	b.WriteString(n.Name())
 }
 
 // Join returns the path of the entry name in the directory.

@@ -37,3 +37,30 @@ func TestNoRoot(t *testing.T) {
 		t.Errorf("got %v, want NotFound", err)
 	}
 }
+
+func TestUnknownNames(t *testing.T) {
+	const user = 1000
+	tree := New([]Dir{
+		{Ino: 1, Mode: 0o755},
+		{Ino: 2, Parent: 1, Name: "home", Mode: 0o711},
+		{Ino: 3, Parent: 2, Name: "team", Mode: 0o755},
+		{Ino: 4, Parent: 3, Name: "own", UID: user, Mode: 0o700},
+	}, cfs.Cred{UID: user, GID: user}, nil)
+	wantListable := func(want string) {
+		t.Helper()
+		var paths []string
+		for n := range tree.Walk(tree.Root()) {
+			if n.Listable {
+				paths = append(paths, n.Path())
+			}
+		}
+		if got := strings.Join(paths, " "); got != want {
+			t.Errorf("the listable directories are %q, want %q", got, want)
+		}
+	}
+	wantListable("/ /home/.../own")
+	if _, err := tree.Resolve("/home/team"); err != nil {
+		t.Fatal(err)
+	}
+	wantListable("/ /home/team /home/team/own")
+}

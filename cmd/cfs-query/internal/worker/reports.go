@@ -171,8 +171,7 @@ func (w *worker) topDirs(tree *dirtree.Tree, top *dirtree.Node) error {
 	var dirs []*dirtree.Node
 	for n := range tree.Walk(top) {
 		inRange := n != top && (w.Report.Depth == 0 || int(n.Depth-top.Depth) <= w.Report.Depth)
-		// The caller knows a directory from its parent's listing, or from the path of an entry.
-		if inRange && (n.Parent.Listable || totals[n.Index] != usage{}) {
+		if inRange && n.Known {
 			dirs = append(dirs, n)
 		}
 	}
@@ -180,7 +179,7 @@ func (w *worker) topDirs(tree *dirtree.Tree, top *dirtree.Node) error {
 		if order := totals[a.Index].compare(totals[b.Index]); order != 0 {
 			return order
 		}
-		return cmp.Or(cmp.Compare(a.Depth, b.Depth), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Ino, b.Ino))
+		return cmp.Or(cmp.Compare(a.Depth, b.Depth), cmp.Compare(a.Name(), b.Name()), cmp.Compare(a.Ino, b.Ino))
 	})
 	err = w.header("path files dirs size allocated")
 	for _, n := range dirs[:min(len(dirs), w.Report.Limit)] {
@@ -205,7 +204,7 @@ func (w *worker) children(tree *dirtree.Tree, top *dirtree.Node) error {
 	}
 	var list []child
 	for n := range top.Subdirs() {
-		list = append(list, child{n.Name, "dir", totals[n.Index]})
+		list = append(list, child{n.Name(), "dir", totals[n.Index]})
 	}
 	sql := fmt.Sprintf(`
 		SELECT name, type, size::UBIGINT, allocated::UBIGINT FROM internal.visible
