@@ -95,6 +95,9 @@ func Start(ctx context.Context, spec Spec) (c *Cluster, err error) {
 	if err := c.prepareMasterKey(); err != nil {
 		return c, err
 	}
+	if err := c.createSecret(); err != nil {
+		return c, err
+	}
 	if spec.Namespaces {
 		if c.st.Network, err = planNetwork(spec.Nodes); err != nil {
 			return c, err
@@ -261,6 +264,9 @@ func (c *Cluster) spawnNode(n *node, wrapper ...string) (*process, error) {
 	}
 	if !c.st.TLS {
 		argv = append(argv, "--tls", "off")
+	}
+	if c.st.HasSecret {
+		argv = append(argv, "--bootstrap-token", "@"+c.secretFile())
 	}
 	if c.st.MasterKeyFile != "" {
 		argv = append(argv, "--master-key-file", c.st.MasterKeyFile)
@@ -445,7 +451,7 @@ func (c *Cluster) removeFiles() error {
 	for _, s := range c.st.SMBServers {
 		errs = append(errs, s.removeFiles())
 	}
-	errs = append(errs, gone(os.RemoveAll(c.faultDir())), gone(os.Remove(c.ownKeyFile())))
+	errs = append(errs, gone(os.RemoveAll(c.faultDir())), gone(os.Remove(c.ownKeyFile())), gone(os.Remove(c.secretFile())))
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"crypto/rand"
 	"os"
 	"path/filepath"
 	"time"
@@ -35,6 +36,25 @@ func (c *Cluster) askAddr(n *node) string {
 		return c.SocketAddr(n.ID)
 	}
 	return n.Advertise
+}
+
+// secretFile returns the path of the bootstrap secret. It is named like ownKeyFile.
+func (c *Cluster) secretFile() string {
+	return filepath.Join(c.spec.Dir, "generated-"+filepath.Base(c.st.ClusterID)+".secret")
+}
+
+// createSecret writes the bootstrap secret of a cluster with TLS. The servers read it from a file,
+// because every local user can read their command lines.
+func (c *Cluster) createSecret() error {
+	if !c.st.TLS {
+		return nil
+	}
+	path := c.secretFile()
+	if err := os.WriteFile(path, []byte(rand.Text()+"\n"), 0o600); err != nil {
+		return cfs.E("create "+path, cfs.KindOf(err), err)
+	}
+	c.st.HasSecret = true
+	return nil
 }
 
 // giveAuthority gives node 1 the authority that the cluster is to have.

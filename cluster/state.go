@@ -39,6 +39,8 @@ type state struct {
 	MasterKeyFile string     `json:"master_key_file,omitempty"`
 
 	SMBServers []*SMBServer `json:"smb_servers,omitempty"`
+
+	HasSecret bool `json:"has_secret,omitempty"` // the servers have a bootstrap secret
 }
 
 func (s *state) save(dir string) error { return writeJSON(filepath.Join(dir, StateFile), s) }

@@ -31,7 +31,7 @@ func startTLSCluster(t *testing.T, size int, options ...func(*Config)) *tlsClust
 	t.Helper()
 	c := &tlsCluster{t: t}
 	c.addrs, c.nodes = startNodes(t, t.TempDir(), size, func(cfg *Config) {
-		cfg.TLS = true
+		cfg.TLS, cfg.BootstrapToken = true, testSecret
 		for _, set := range options {
 			set(cfg)
 		}

@@ -38,7 +38,7 @@
 // With [Config.UseDefaults], a server needs neither a node ID nor a device. defaults.go finds its
 // position among the seeds, and joinquery.go asks the cluster for the seed list or a free ID.
 // devicefile.go creates a device file at the first start, and publicmetrics.go serves metrics over
-// plain HTTP.
+// plain HTTP. With or without that option, seedsecret.go generates a missing bootstrap secret.
 //
 // # Devices that come and go
 //

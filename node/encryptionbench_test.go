@@ -46,6 +46,9 @@ func BenchmarkEncryption(b *testing.B) {
 func benchCluster(b *testing.B, tls bool, keys *masterkey.Ring) []*Node {
 	addrs, nodes := startNodes(b, b.TempDir(), 3, func(cfg *Config) {
 		cfg.TLS, cfg.MasterKeys, cfg.SegmentBytes = tls, keys, 0
+		if tls {
+			cfg.BootstrapToken = testSecret
+		}
 		for _, path := range cfg.Devices {
 			makeDevice(b, path, 4*benchFileBytes)
 		}

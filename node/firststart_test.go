@@ -22,6 +22,9 @@ func seedConfigs(t *testing.T, tls bool) []Config {
 		cfg := aloneConfig(t, t.TempDir())
 		cfg.NodeID, cfg.Listen, cfg.Seeds = cfs.NodeID(i+1), addrs[i], addrs
 		cfg.MasterKeys, cfg.TLS = keys, tls
+		if tls {
+			cfg.BootstrapToken = testSecret
+		}
 		configs[i] = cfg
 	}
 	return configs

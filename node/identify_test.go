@@ -86,6 +86,11 @@ func testImpostorOfNode1(t *testing.T) {
 	if store, err := enrol(); cfs.KindOf(err) != cfs.Denied || store.Identity() != nil {
 		t.Errorf("with an impostor: %v, %+v", err, store.Identity())
 	}
+	secret = ""
+	if store, err := enrol(); cfs.KindOf(err) != cfs.Usage || store.Identity() != nil {
+		t.Errorf("without the secret: %v, %+v", err, store.Identity())
+	}
+	secret = "the seeds' secret"
 	known = secret
 	if store, err := enrol(); err != nil || store.Identity() == nil {
 		t.Errorf("with node 1: %v", err)

@@ -56,7 +56,9 @@ func testJoinWithSecretAndThenWithTokens(t *testing.T) {
 	first.ClusterID, first.TLS, first.Seeds, first.SiteName = "one", true, seeds, "site-a"
 	first.ReplicationTarget = "127.0.0.1:9401"
 	n := start(t, first)
-	wantRefusal(t, joiner(seeds[1], seeds[0], "secret"), "node 1 has no bootstrap secret")
+	wantRefusal(t, joiner(seeds[1], seeds[0], "secret"), whereSecretIs)
+	wantRefusal(t, joiner(seeds[1], seeds[0], ""), whereSecretIs)
+	generated := generatedSecret(t, first)
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -64,7 +66,7 @@ func testJoinWithSecretAndThenWithTokens(t *testing.T) {
 	start(t, first)
 	socket := "unix:" + filepath.Join(first.DataDir, socketFile)
 
-	wantRefusal(t, joiner(seeds[1], seeds[0], "wrong"), "secret differs")
+	wantRefusal(t, joiner(seeds[1], seeds[0], generated), "secret differs")
 	wantRefusal(t, joiner(freeAddr(t), seeds[0], "secret"), "once all seed nodes have started")
 	otherSite := joiner(seeds[1], seeds[0], "secret")
 	otherSite.SiteName = "site-b"

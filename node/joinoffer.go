@@ -47,15 +47,13 @@ func (n *Node) offerSeeds(q *wirepb.JoinQuery, offer *wirepb.JoinOffer) error {
 		return wire.NotLeaderError(op, n.cfg.Seeds[0])
 	}
 	ca, err := n.trust.store.Authority()
-	switch secret := n.cfg.BootstrapToken; {
+	switch secret := n.trust.secret; {
 	case err != nil:
 		return err
-	case ca.Key == nil:
+	case ca.Key == nil || len(n.cfg.Seeds) == 1:
 		return formed
-	case secret == "":
-		return cfs.Errorf(op, cfs.Denied, "node 1 has no bootstrap secret: restart it with the same secret in CFS_BOOTSTRAP_TOKEN or --bootstrap-token")
 	case !pki.SameProof(q.Proof, pki.SeedProof(secret, ca.Cert, q.Nonce, 0)):
-		return cfs.Errorf(op, cfs.Denied, "the bootstrap secret differs from that of node 1")
+		return cfs.E(op, cfs.Denied, errWrongSecret)
 	default:
 		offer.Seeds, offer.Proof = n.cfg.Seeds, pki.AuthorityProof(secret, ca.Cert, q.Nonce)
 		return nil

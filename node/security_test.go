@@ -12,16 +12,16 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// TestAdmit: node 1 signs for each seed node once, for one key, and where there is a secret for who knows it.
+// TestAdmit: node 1 signs for each seed node once, for one key, if it knows the secret.
 func TestAdmit(t *testing.T) {
 	dir := t.TempDir()
-	open := func(secret string) *security {
+	open := func() *security {
 		t.Helper()
 		store, err := pki.OpenStore(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := &security{n: &Node{cfg: Config{NodeID: 1, Seeds: []string{"a:1", "b:1", "c:1"}, BootstrapToken: secret}}, store: store}
+		s := &security{n: &Node{cfg: Config{NodeID: 1, Seeds: []string{"a:1", "b:1", "c:1"}}}, store: store, secret: "secret"}
 		if err := s.loadSeeds(); err != nil {
 			t.Fatal(err)
 		}
@@ -42,18 +42,18 @@ func TestAdmit(t *testing.T) {
 	proving := func(key, secret string, shown []byte, id cfs.NodeID) *wirepb.Enrol {
 		return &wirepb.Enrol{PublicKey: []byte(key), Proof: pki.SeedProof(secret, shown, []byte(key), id)}
 	}
-	s := open("")
-	want("a seed", admit(s, stranger, ask("k2"), 2), cfs.KindOK)
-	want("the same again", admit(s, stranger, ask("k2"), 2), cfs.KindOK)
-	want("with another key", admit(s, stranger, ask("other"), 2), cfs.Denied)
-	want("node 1", admit(s, stranger, ask("k1"), 1), cfs.Denied)
-	want("no seed", admit(s, stranger, ask("k4"), 4), cfs.Denied)
-	want("with a secret that nobody gave", admit(s, stranger, proving("k3", "secret", authority, 3), 3), cfs.Denied)
+	seed := func(key string, id cfs.NodeID) *wirepb.Enrol { return proving(key, "secret", authority, id) }
+	s := open()
+	want("a seed", admit(s, stranger, seed("k2", 2), 2), cfs.KindOK)
+	want("the same again", admit(s, stranger, seed("k2", 2), 2), cfs.KindOK)
+	want("with another key", admit(s, stranger, seed("other", 2), 2), cfs.Denied)
+	want("node 1", admit(s, stranger, seed("k1", 1), 1), cfs.Denied)
+	want("no seed", admit(s, stranger, seed("k4", 4), 4), cfs.Denied)
 	want("a renewal", admit(s, &wire.Peer{Role: cfs.RoleStorage, Certified: 2}, ask("new"), 2), cfs.KindOK)
 	want("another's renewal", admit(s, &wire.Peer{Role: cfs.RoleStorage, Certified: 3}, ask("new"), 2), cfs.Denied)
-	s = open("") // after a restart
-	want("after a restart", admit(s, stranger, ask("other"), 2), cfs.Denied)
-	s = open("secret")
+	s = open() // after a restart
+	want("after a restart", admit(s, stranger, seed("other", 2), 2), cfs.Denied)
+	want("with the empty secret", admit(s, stranger, proving("k3", "", authority, 3), 3), cfs.Denied)
 	want("without the secret", admit(s, stranger, ask("k3"), 3), cfs.Denied)
 	want("with another secret", admit(s, stranger, proving("k3", "Secret", authority, 3), 3), cfs.Denied)
 	want("to another authority", admit(s, stranger, proving("k3", "secret", []byte("impostor"), 3), 3), cfs.Denied)

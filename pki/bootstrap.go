@@ -8,7 +8,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// The seed nodes of a new cluster may share a secret before there is any certificate to trust. Neither
+// The seed nodes of a new cluster share a secret before there is any certificate to trust. Neither
 // side says it: each proves that it knows it, bound to the authority that the connection has shown, so
 // that nobody between the two can pass a proof on.
 

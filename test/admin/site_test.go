@@ -118,8 +118,11 @@ func (s *site) args(id int) []string {
 	server := s.servers[id]
 	args = append(args, "--node-id", fmt.Sprint(id), "--listen", server.addr, "--data-dir", server.dataDir,
 		"--device", strings.Join(server.devices, ","), "--reclaim-interval", "1s")
-	if !s.tls {
+	switch {
+	case !s.tls:
 		args = append(args, "--tls", "off")
+	case id <= s.founders:
+		args = append(args, "--bootstrap-token", "0123456789abcdef")
 	}
 	return append(args, s.flags...)
 }

@@ -15,8 +15,9 @@ func newJoin(parent string) *cobra.Command {
 		Short: "run a server that joins a cluster",
 		Long: `Joins the cluster of --seed, and runs the server until SIGINT or SIGTERM.
 
-While the cluster is forming, --token is the bootstrap secret of its first server. This server
-must then be one of that server's --seed-nodes, and becomes a voter.
+While the cluster is forming, --token is the bootstrap secret of its first server: the one that it
+was given, or else the content of the file bootstrap-token in its data directory. This server must
+then be one of that server's --seed-nodes, and becomes a voter.
 
 Afterwards, --token is a token from "cfs admin token create --role storage". The server then
 stores data but does not vote. "cfs admin voter add" makes it a voter.

@@ -59,8 +59,9 @@ func New(use string) *cobra.Command {
 		Short: "run a server",
 		Long: `Runs a server until SIGINT or SIGTERM.
 
-The servers in --seed-nodes create a cluster and are its voters. Start each of them with the same
-list, or start the first one with a bootstrap secret and the others with "join".
+The servers in --seed-nodes create a cluster and are its voters. They recognize each other by a
+bootstrap secret. Without --bootstrap-token, the first one generates it, in the file bootstrap-token
+in its data directory. Start the others with the same list and that secret, or with "join".
 
 Blank devices are formatted. A device or data directory of another cluster or node is rejected;
 erase a used device with "cfs-storaged format" first. Without --device, the first start creates a
@@ -75,7 +76,8 @@ server at every start, and keep a copy: without it, the data is lost.
 With --export, the server also runs an NFS gateway; "cfs nfs --help" describes the syntax. Exports
 are not recorded in the data directory, so put them in server.toml. SIGHUP then reloads them.`,
 		Example: "  " + path + ` --cluster-id lab --node-id storage-1 --data-dir /var/lib/cfs \
-      --device /dev/nvme0n1,/dev/nvme1n1 --seed-nodes storage-1,storage-2,storage-3`,
+      --device /dev/nvme0n1,/dev/nvme1n1 --seed-nodes storage-1,storage-2,storage-3 \
+      --bootstrap-token @/etc/claudefs/secret`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}

@@ -89,6 +89,9 @@ func (c *Cluster) start(ctx context.Context) error {
 	}
 	for _, s := range c.Servers {
 		s.Config.Seeds = c.Addrs
+		if s.Config.TLS {
+			s.Config.BootstrapToken = cmp.Or(s.Config.BootstrapToken, "the secret of "+c.Options.Name)
+		}
 		s.Start()
 	}
 	for _, s := range c.Servers {

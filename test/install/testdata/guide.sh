@@ -10,9 +10,8 @@ mkdir -p /mnt/cfs-fuse
 for n in 1 2 3 4; do add_host "$n" "storage-a-$n"; done
 
 declare -a host
-CLUSTER_SECRET=$(od -An -N16 -tx1 /dev/urandom | tr -d ' ')
 first() {
-  CFS_BOOTSTRAP_TOKEN=$CLUSTER_SECRET exec nsenter -t "${host[1]}" -n -u -m \
+  exec nsenter -t "${host[1]}" -n -u -m \
     cfs server --cluster-id "claudefs-phase2" --node-id "storage-a-1" --listen 0.0.0.0:9400 --data-dir /data/nvme0 \
     --seed-nodes "storage-a-1:9400,storage-a-2:9400,storage-a-3:9400" --site-id "site-a"
 }
@@ -23,6 +22,15 @@ join() {
 admin() { on 1 cfs admin "$@"; }
 shows() { [[ $(admin status) =~ $1 ]]; }
 new_token() { admin token create --role "$1" | grep -o 'cfs1\.[a-z0-9]*' | sed -n 1p >"$2"; }
+
+# The first server generates the secret, says where it is, and keeps it across a restart.
+first 2>/var/tmp/first.log &
+await grep 'msg=serving' /var/tmp/first.log
+grep 'file=/data/nvme0/bootstrap-token' /var/tmp/first.log
+CLUSTER_SECRET=$(on 1 cat /data/nvme0/bootstrap-token)
+if grep -F "$CLUSTER_SECRET" /var/tmp/first.log; then exit 1; fi
+kill $!
+wait $!
 
 join 3 & # It waits for the first server.
 pids=($!)

@@ -44,7 +44,7 @@ done
 seeds=10.80.0.1,10.80.0.2,10.80.0.3
 for n in 1 2 3; do
   truncate -s 512M state/drive$n-{a,b}
-  on $n cfs server --cluster-id lab --node-id $n --seed-nodes $seeds --networks 10.81.0.0/24,10.82.0.0/24 --data-dir state/$n \
+  on $n cfs server --cluster-id lab --node-id $n --seed-nodes $seeds --bootstrap-token 0123456789abcdef --networks 10.81.0.0/24,10.82.0.0/24 --data-dir state/$n \
     --device state/drive$n-a --device state/drive$n-b >server$n.log 2>&1 &
 done
 admin() { on 1 cfs admin --server "unix:$work/state/1/node.sock" "$@"; }
