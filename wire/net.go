@@ -39,7 +39,8 @@ const unixPrefix = "unix:"
 // Listen listens on addr, "HOST:PORT" or "unix:/path". An address that is in use is
 // cfs.Busy, one that makes no sense cfs.Usage; both name it. A socket file that
 // a dead process has left is replaced. A name that does not resolve, or an address that the machine
-// lacks, is cfs.Unavailable: both are normal while a network starts.
+// lacks, is cfs.Unavailable: both are normal while a network starts. Only root and the caller's user
+// can connect to a unix socket, unless the caller changes its mode.
 func Listen(addr string) (net.Listener, error) {
 	op := "listen on " + addr
 	lc := net.ListenConfig{KeepAliveConfig: keepAlive()}
@@ -59,6 +60,7 @@ func Listen(addr string) (net.Listener, error) {
 	if path == "" {
 		return nil, cfs.Errorf(op, cfs.Usage, "no path after %q", unixPrefix)
 	}
+	lc.Control = restrictSocket
 	ln, err := lc.Listen(context.Background(), "unix", path)
 	if errors.Is(err, syscall.EADDRINUSE) && abandonedSocket(path) {
 		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -67,6 +69,13 @@ func Listen(addr string) (net.Listener, error) {
 		ln, err = lc.Listen(context.Background(), "unix", path)
 	}
 	return ln, listenError(op, err)
+}
+
+// restrictSocket sets the mode that bind(2) gives to the socket's file. With a chmod after the
+// bind, another user could connect in between, and a server would treat that user as a client.
+func restrictSocket(_, _ string, socket syscall.RawConn) (err error) {
+	controlErr := socket.Control(func(fd uintptr) { err = unix.Fchmod(int(fd), 0o600) })
+	return errors.Join(controlErr, err)
 }
 
 // resolveListenAddr checks HOST:PORT, and replaces a host name with its address.
