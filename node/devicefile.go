@@ -120,3 +120,16 @@ func (d *dataDir) sharesDisk(path string) bool {
 	return unix.Stat(path, &device) == nil && unix.Stat(d.path, &dir) == nil &&
 		device.Mode&unix.S_IFMT == unix.S_IFREG && device.Dev == dir.Dev
 }
+
+// restrictDeviceFile closes a regular file that becomes a device to all but its owner. A file from
+// truncate(1) would let every local user read the shards. Device nodes are left to udev.
+func restrictDeviceFile(path string) error {
+	info, err := os.Stat(path)
+	if errors.Is(err, fs.ErrNotExist) { // a simulated device
+		return nil
+	}
+	if err != nil || !info.Mode().IsRegular() || info.Mode()&0o077 == 0 {
+		return err
+	}
+	return os.Chmod(path, info.Mode()&^0o077)
+}

@@ -472,6 +472,9 @@ func format(cfg *Config, dir *dataDir, found []*candidate) error {
 		if err := nvme.Format(c.dev, c.sb, c.force); err != nil {
 			return err
 		}
+		if err := restrictDeviceFile(c.path); err != nil {
+			cfg.Logger.Warn("other users can read this device file", "path", c.path, "err", err)
+		}
 		c.blank, c.made = false, true
 		c.bound.Store(nil)
 		cfg.Logger.Info("device formatted", "device", c.sb.Device.String(), "path", c.path)

@@ -16,7 +16,8 @@ import (
 )
 
 // The plain HTTP port serves /metrics and /healthz without authentication, so its responses contain
-// no paths. The data directory records whether the port is open: an upgrade never opens it.
+// no paths, and no names of jobs or tenants. The data directory records whether the port is open:
+// an upgrade never opens it.
 
 // Values of Config.MetricsHTTP other than an address.
 const (
@@ -49,7 +50,7 @@ func (n *Node) serveMetrics() {
 		n.log.Warn("not serving metrics: choose another address with --metrics-http", "err", n.httpErr)
 	}
 	if n.httpLn != nil {
-		server.Public, server.Healthy, server.Redact = true, n.healthyWithoutPaths, dropPaths
+		server.Public, server.Healthy, server.Redact = true, n.healthyWithoutPaths, dropNames
 		n.stopMetrics = append(n.stopMetrics, server.Serve(n.httpLn))
 		n.log.Info("serving /metrics and /healthz over plain HTTP", "addr", n.httpLn.Addr().String())
 	}
@@ -62,11 +63,13 @@ func (n *Node) healthyWithoutPaths() error {
 	return nil
 }
 
-// dropPaths replaces gauges that have a path label with their sum. It drops the metrics of jobs,
-// whose names can be the paths of control groups.
-func dropPaths(family *dto.MetricFamily) {
-	isJob := func(label *dto.LabelPair) bool { return label.GetName() == presence.JobLabel }
-	family.Metric = slices.DeleteFunc(family.Metric, func(m *dto.Metric) bool { return slices.ContainsFunc(m.Label, isJob) })
+// dropNames replaces gauges that have a path label with their sum. It drops the metrics of jobs,
+// whose names can be the paths of control groups, and of grants, whose names identify tenants.
+func dropNames(family *dto.MetricFamily) {
+	isName := func(label *dto.LabelPair) bool {
+		return label.GetName() == presence.JobLabel || label.GetName() == "grant"
+	}
+	family.Metric = slices.DeleteFunc(family.Metric, func(m *dto.Metric) bool { return slices.ContainsFunc(m.Label, isName) })
 	isPath := func(label *dto.LabelPair) bool { return label.GetName() == "path" }
 	if len(family.Metric) == 0 || !slices.ContainsFunc(family.Metric[0].Label, isPath) {
 		return
