@@ -86,6 +86,33 @@ func lockPath(dev string) string {
 	return filepath.Join(dir, "mount-"+dev)
 }
 
+// makeLockDir creates the directory of the lock files, which also holds the lists of uncommitted
+// changes. It rejects a user's directory that others control: anyone can create it first in /tmp.
+func makeLockDir() error {
+	dir := filepath.Dir(lockPath(""))
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return cfs.E("runtime directory "+dir, cfs.KindOf(err), err)
+	}
+	if lockOwner() == 0 {
+		return nil // Only root can create it.
+	}
+	return checkOwnDir(dir, os.Geteuid())
+}
+
+// checkOwnDir returns an error if a user other than uid can change dir.
+func checkOwnDir(dir string, uid int) error {
+	op := "runtime directory " + dir
+	var st unix.Stat_t
+	if err := unix.Lstat(dir, &st); err != nil {
+		return cfs.E(op, cfs.KindOf(err), err)
+	}
+	// A symbolic link has mode 0777, so it fails too.
+	if int(st.Uid) != uid || st.Mode&0o022 != 0 {
+		return cfs.Errorf(op, cfs.Permission, "another user can change it: remove it, or set XDG_RUNTIME_DIR to a private directory")
+	}
+	return nil
+}
+
 // dev returns the device number of a lock's mount, as mountDev does.
 func (l *mountLock) dev() string { return strings.TrimPrefix(filepath.Base(l.path), "mount-") }
 
@@ -106,8 +133,8 @@ func lockMount(point string) (*mountLock, error) {
 func holdMountLock(dev string) (*mountLock, error) {
 	path := lockPath(dev)
 	op := "lock " + path
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return nil, cfs.E(op, cfs.KindOf(err), err)
+	if err := makeLockDir(); err != nil {
+		return nil, err
 	}
 	defer lockParent(path)()
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {

@@ -1,6 +1,7 @@
 package mountd
 
 import (
+	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -21,6 +22,21 @@ func TestMountDev(t *testing.T) {
 	}
 	if _, err := mountDev(link + "/none/such"); err == nil {
 		t.Error("a path that is not there has a device")
+	}
+}
+
+func TestLockDirOfAnotherUserIsRejected(t *testing.T) {
+	own, open, link, uid := t.TempDir(), t.TempDir(), t.TempDir()+"/link", os.Geteuid()
+	if err := errors.Join(os.Chmod(own, 0o700), os.Chmod(open, 0o777), os.Symlink(own, link)); err != nil {
+		t.Fatal(err)
+	}
+	if err := checkOwnDir(own, uid); err != nil {
+		t.Error(err)
+	}
+	for dir, uid := range map[string]int{own: uid + 1, open: uid, link: uid} {
+		if err := checkOwnDir(dir, uid); cfs.KindOf(err) != cfs.Permission {
+			t.Errorf("%s for user %d: %v", dir, uid, err)
+		}
 	}
 }
 

@@ -17,8 +17,8 @@ import (
 func Reserve(point string) (release func(), err error) {
 	op := "mount " + point
 	path := filepath.Join(filepath.Dir(lockPath("")), fmt.Sprintf("waiting-%.16x", sha256.Sum256([]byte(point))))
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return nil, cfs.E(op, cfs.KindOf(err), err)
+	if err := makeLockDir(); err != nil {
+		return nil, err
 	}
 	// The file stays: removing it would let two processes lock different files of one name.
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR|unix.O_NOFOLLOW, 0o600)
