@@ -80,8 +80,9 @@ func (f *mountFlags) logsApartFromStderr() bool {
 	return fileErr != nil || stderrErr != nil || !os.SameFile(file, stderr)
 }
 
+// openLogFile creates a private file, because the log names the files of all users.
 func openLogFile(path string) (*os.File, error) {
-	file, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	file, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, cfs.E("open the log file", cfs.KindOf(err), err)
 	}
@@ -92,7 +93,7 @@ func openLogFile(path string) (*os.File, error) {
 func openDefaultLog() (*os.File, error) {
 	dir, err := defaultLogDir()
 	if err == nil {
-		err = os.MkdirAll(dir, 0o750)
+		err = os.MkdirAll(dir, 0o700)
 	}
 	if err != nil {
 		return nil, cfs.E("create the log directory", cfs.KindOf(err), err)

@@ -21,4 +21,7 @@ func TestSupervisedMountUsesItsLogFile(t *testing.T) {
 	if text, err := os.ReadFile(f.logFile); err != nil || !strings.Contains(string(text), "started") {
 		t.Errorf("the log file has %q: %v", text, err)
 	}
+	if info, err := os.Stat(f.logFile); err != nil || info.Mode() != 0o600 {
+		t.Errorf("the log file is not private: %v, %v", info, err)
+	}
 }

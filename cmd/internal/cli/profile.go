@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"os"
 	"strings"
 
 	"github.com/pkg/profile"
@@ -39,5 +40,7 @@ func (p Profile) Start(dir string) (stop func()) {
 	if p.mode == nil {
 		return func() {}
 	}
+	// The library would create the directory with mode 0777. It also reports why this fails.
+	_ = os.MkdirAll(dir, 0o700)
 	return profile.Start(p.mode, profile.ProfilePath(dir), profile.NoShutdownHook, profile.Quiet).Stop
 }
