@@ -63,9 +63,13 @@ func TestSignalsOnlyTheProcessThatWasStarted(t *testing.T) {
 func TestProcessThatCannotStart(t *testing.T) {
 	s := newSpawner()
 	defer s.close()
-	_, err := s.start([]string{"/nonexistent/cfs"}, nil, filepath.Join(t.TempDir(), "log"), true)
+	log := filepath.Join(t.TempDir(), "log")
+	_, err := s.start([]string{"/nonexistent/cfs"}, nil, log, true)
 	if cfs.KindOf(err) != cfs.NotFound || !strings.Contains(err.Error(), "/nonexistent/cfs") {
 		t.Errorf("got %v", err)
+	}
+	if info, err := os.Stat(log); err != nil || info.Mode() != 0o600 {
+		t.Errorf("the log is not private: %v, %v", info, err)
 	}
 }
 

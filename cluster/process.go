@@ -78,7 +78,7 @@ func (s *spawner) start(argv, env []string, logPath string, detach bool, files .
 // startWith is like start, but the caller chooses the attributes of the process.
 func (s *spawner) startWith(argv, env []string, logPath string, attr *syscall.SysProcAttr, files ...*os.File) (*process, error) {
 	op := "start " + strings.Join(argv, " ")
-	log, err := os.OpenFile(logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	log, err := os.OpenFile(logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}

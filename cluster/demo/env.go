@@ -45,8 +45,8 @@ func grantAccess(ctx context.Context, s *cluster.Sites, opt Options, dirs ...str
 	return errors.Join(err, client.Close(ctx))
 }
 
-// publish lets every user enter the directories of the sites, and writes envFile. Devices and keys
-// stay readable only by their owner.
+// publish lets every user enter the directories of the sites, and writes envFile. Devices, keys
+// and logs stay readable only by their owner.
 func publish(ctx context.Context, s *cluster.Sites, tls bool) error {
 	const op = "prepare the demo cluster"
 	for _, site := range clustersOf(s) {
@@ -75,7 +75,11 @@ func publish(ctx context.Context, s *cluster.Sites, tls bool) error {
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(c.Dir(), envFile), []byte(text+s3+smbEnv(c)+mgmtEnv(c)), 0o644); err != nil {
+	smb, err := smbEnv(c)
+	if err != nil {
+		return err
+	}
+	if err := os.WriteFile(filepath.Join(c.Dir(), envFile), []byte(text+s3+smb+mgmtEnv(c)), 0o644); err != nil {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
 	return nil
@@ -145,6 +149,20 @@ func destroy(s *cluster.Sites) error {
 }
 
 func export(name, value string) string { return "export " + name + "=" + shellQuote(value) + "\n" }
+
+// exportPrivately writes lines with secrets to a file in dir that only this user can read. It
+// returns the line that loads them from envFile, which every user can read.
+func exportPrivately(dir, lines string) (string, error) {
+	path := filepath.Join(dir, "credentials")
+	err := os.MkdirAll(dir, 0o700)
+	if err == nil {
+		err = os.WriteFile(path, []byte(lines), 0o600)
+	}
+	if err != nil {
+		return "", cfs.E("store the credentials", cfs.KindOf(err), err)
+	}
+	return fmt.Sprintf("if [ -r %s ]; then . %[1]s; fi\n", shellQuote(path)), nil
+}
 
 // shellQuote returns text as one word of a shell command.
 func shellQuote(text string) string {

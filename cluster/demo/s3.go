@@ -25,7 +25,10 @@ func s3Env(ctx context.Context, c *cluster.Cluster) (string, error) {
 		return "", nil
 	}
 	id, secret, err := c.CreateAccessKey(ctx, 0, 0)
-	return export("AWS_ENDPOINT_URL", "http://"+g.Addr) + export("AWS_ACCESS_KEY_ID", id) + export("AWS_SECRET_ACCESS_KEY", secret) +
-		export("AWS_REGION", s3Region) + export("AWS_DEFAULT_REGION", s3Region) +
-		"unset AWS_SESSION_TOKEN AWS_ENDPOINT_URL_S3\n", err
+	if err != nil {
+		return "", err
+	}
+	key, err := exportPrivately(g.StateDir(), export("AWS_ACCESS_KEY_ID", id)+export("AWS_SECRET_ACCESS_KEY", secret))
+	return export("AWS_ENDPOINT_URL", "http://"+g.Addr) + export("AWS_REGION", s3Region) + export("AWS_DEFAULT_REGION", s3Region) +
+		"unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_SESSION_TOKEN AWS_ENDPOINT_URL_S3\n" + key, err
 }

@@ -3,6 +3,7 @@ package demo
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 
 	"github.com/claudefs/claudefs/cluster"
 )
@@ -21,12 +22,13 @@ func startSMB(ctx context.Context, c *cluster.Cluster, m *cluster.Mount, module 
 }
 
 // smbEnv returns the lines of envFile for SMB clients.
-func smbEnv(c *cluster.Cluster) string {
+func smbEnv(c *cluster.Cluster) (string, error) {
 	s := c.SMBServer(smbName)
 	if s == nil {
-		return "unset CFS_SMB_PORT CFS_SMB_USER CFS_SMB_PASSWORD\n"
+		return "unset CFS_SMB_PORT CFS_SMB_USER CFS_SMB_PASSWORD\n", nil
 	}
-	return export("CFS_SMB_PORT", s.Port()) + export("CFS_SMB_USER", cluster.SMBUser) + export("CFS_SMB_PASSWORD", s.Password)
+	password, err := exportPrivately(filepath.Dir(s.ConfigPath()), export("CFS_SMB_PASSWORD", s.Password))
+	return export("CFS_SMB_PORT", s.Port()) + export("CFS_SMB_USER", cluster.SMBUser) + "unset CFS_SMB_PASSWORD\n" + password, err
 }
 
 // smbInstructions returns the line of the instructions for SMB, or "" if there is no server.

@@ -33,6 +33,20 @@ func s3Demo(t *testing.T, flags ...string) map[string]string {
 	return harness.DemoUp(t, append(flags, "--with", "nfs,s3")...)
 }
 
+// wantPrivate checks that no world-readable file of the demo in dir contains one of the secrets.
+func wantPrivate(t *testing.T, dir string, secrets ...string) {
+	t.Helper()
+	public := harness.Output(t, "find", dir, "-xdev", "-type", "f", "-perm", "-o=r", "-exec", "cat", "{}", "+")
+	if !strings.Contains(public, "CFS_MOUNT=") {
+		t.Error("other users cannot read env")
+	}
+	for _, secret := range secrets {
+		if strings.Contains(public, secret) {
+			t.Errorf("other users can read the secret %q", secret)
+		}
+	}
+}
+
 // frontEnd replaces and reads the files of one directory.
 type frontEnd struct {
 	name  string
@@ -69,6 +83,7 @@ func TestS3AndOtherFrontEnds(t *testing.T) {
 	}
 	harness.SMBModule(t)
 	env, ctx := s3Demo(t, "--with", "smb", "--master-key-file", harness.NewKeyFile(t, 1)), t.Context()
+	wantPrivate(t, filepath.Dir(env["CFS_MOUNT"]), env["AWS_SECRET_ACCESS_KEY"], env["CFS_SMB_PASSWORD"])
 	addr := strings.TrimPrefix(env["AWS_ENDPOINT_URL"], "http://")
 	s3 := s3client.New(addr, env["AWS_ACCESS_KEY_ID"], env["AWS_SECRET_ACCESS_KEY"])
 	defer s3.Close()
