@@ -198,8 +198,12 @@ func (a ACL) MapIDs(user, group func(uint32) (uint32, bool)) bool {
 			return false
 		}
 	}
-	slices.SortStableFunc(a, func(x, y aclEntry) int { return cmp.Or(cmp.Compare(x.tag, y.tag), cmp.Compare(x.id, y.id)) })
+	a.sort()
 	return true
+}
+
+func (a ACL) sort() {
+	slices.SortStableFunc(a, func(x, y aclEntry) int { return cmp.Or(cmp.Compare(x.tag, y.tag), cmp.Compare(x.id, y.id)) })
 }
 
 // allows reports whether the ACL of an inode in group gid grants want to a caller who is not its
