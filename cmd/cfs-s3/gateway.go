@@ -65,6 +65,7 @@ func newRoot() *cobra.Command {
   cfs-s3 --server storage-1 --listen :443 --tls-cert cert.pem --tls-key key.pem`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			f.cfg.BucketsFollowUmask = cmd.Flags().Changed("umask")
 			if err := f.complete(cmd.Flags().Changed("max-requests")); err != nil {
 				return err
 			}
@@ -80,7 +81,7 @@ func newRoot() *cobra.Command {
 	fl.StringVar(&f.keyFile, "tls-key", "", "PEM file with the private key of --tls-cert")
 	fl.StringVar(&f.cfg.Region, "region", "", "accept only requests that are signed for this region (default: any)")
 	fl.StringVar(&f.cfg.Domain, "domain", "", "also accept requests that name their bucket in the host, as BUCKET.DOMAIN")
-	fl.StringVar(&f.umask, "umask", "022", "permission bits, in octal, that new files and directories lack")
+	fl.StringVar(&f.umask, "umask", "022", "permission bits, in octal, that new files and directories lack; new buckets have mode 0700 unless this is set")
 	fl.BoolVar(&f.cfg.ReadOnly, "read-only", false, "reject every change")
 	fl.IntVar(&f.cfg.MaxRequests, "max-requests", 0, "requests in flight; others get SlowDown (default: as many as fit into --memory)")
 	fl.Var(&f.memory, "memory", "memory for requests in flight, which access keys share fairly (default: 512MiB, or 2MiB for each of --max-requests if that is more)")

@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -56,11 +57,15 @@ func (b *backend) PutBucketPolicy(ctx context.Context, name string, document []b
 	if err := policy.Check(document, name); err != nil {
 		return keyspace.BadRequest("MalformedPolicy", "The policy cannot be enforced: %v.", err)
 	}
-	return b.putSetting(ctx, name, bucket.Policy, document)
+	return b.putPolicy(ctx, name, bytes.Clone(document))
 }
 
 func (b *backend) DeleteBucketPolicy(ctx context.Context, name string) error {
-	return b.putSetting(ctx, name, bucket.Policy, nil)
+	return b.putPolicy(ctx, name, nil)
+}
+
+func (b *backend) putPolicy(ctx context.Context, name string, document []byte) error {
+	return do(ctx, name, func(ctx context.Context, name string) error { return b.buckets.PutPolicy(ctx, name, document) })
 }
 
 // NormalizeObjectKey is used only to match keys against policies.
@@ -74,7 +79,7 @@ func (b *backend) authorize(rc *fasthttp.RequestCtx, action auth.Action, permiss
 		return auth.VerifyPublicAccess(r.fiber, b, []auth.Action{action}, permission, bucket, key)
 	}
 	return auth.VerifyAccess(r.fiber, b, auth.AccessOptions{
-		Acc: utils.ContextKeyAccount.Get(r.fiber).(auth.Account), Iam: r.server.keys[kindOf(rc)],
+		Acc: r.accountFor(bucket), Acl: r.guestOf[bucket], Iam: r.server.keys[kindOf(rc)],
 		AclPermission: permission, Bucket: bucket, Object: key, Actions: []auth.Action{action},
 	})
 }
@@ -91,7 +96,7 @@ func (b *backend) checkPolicyRequest(rc *fasthttp.RequestCtx, bucket string) err
 	if !ok || !managesPolicy(rc) {
 		return nil
 	}
-	// authorize names no owner, so the exemption does not apply.
+	// authorize names the owner only for a guest, so the exemption does not apply.
 	return b.authorize(rc, action, auth.PermissionFullControl, bucket, "")
 }
 

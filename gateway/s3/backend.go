@@ -33,7 +33,7 @@ type backend struct {
 func newBackend(fs *vfs.FS, cfg *Config) *backend {
 	// This is the first level after release 0.2.0. Gateways are upgraded before it is raised.
 	upgraded := func(ctx context.Context) bool { return cfg.Client.RequireLevel(ctx, cfs.LevelSuspension) == nil }
-	buckets := bucket.New(fs, ownerID)
+	buckets := bucket.New(fs, bucket.Config{Owner: ownerID, ModeFromUmask: cfg.BucketsFollowUmask})
 	return &backend{
 		buckets: buckets, lister: listing.New(fs, ownerID),
 		objects: object.New(object.Config{
@@ -93,12 +93,16 @@ func (b *backend) GetBucketAcl(ctx context.Context, in *awss3.GetBucketAclInput)
 	if err := b.checkPolicyRequest(rc, *in.Bucket); err != nil {
 		return nil, err
 	}
+	acl, err := b.readACL(rc, *in.Bucket)
+	if err != nil {
+		return nil, err
+	}
 	if rc.IsGet() && (asksFor(ctx, "acl") || asksFor(ctx, "cors") || asksFor(ctx, "ownershipControls")) {
 		if err := do(ctx, *in.Bucket, b.buckets.CheckReadable); err != nil {
 			return nil, err
 		}
 	}
-	return call(ctx, *in.Bucket, b.buckets.ACL)
+	return acl, nil
 }
 
 func (b *backend) PutBucketAcl(ctx context.Context, name string, acl []byte) error {

@@ -49,6 +49,9 @@ type Config struct {
 	// Umask holds the permission bits that new files and directories lack, unless their parent has
 	// a default ACL. Most callers want 0o022.
 	Umask uint32
+	// BucketsFollowUmask makes Umask decide the mode of a new bucket too. Otherwise that is private,
+	// unless Root has a default ACL.
+	BucketsFollowUmask bool
 	// ReadOnly rejects every change.
 	ReadOnly bool
 	// MaxRequests, unless 0, bounds the requests in flight. Others get SlowDown.

@@ -99,8 +99,8 @@ type gateway struct {
 	posix *vfs.FS
 }
 
-// start starts a gateway, by default with a new world-writable root and umask 022. Its S3 client
-// has a key of user 0.
+// start starts a gateway, by default with a new world-writable root and umask 022, which also
+// applies to buckets. Its S3 client has a key of user 0.
 func start(t testing.TB, cfg Config) *gateway {
 	t.Helper()
 	g := &gateway{t: t, metrics: prometheus.NewRegistry(), http: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 32}}}
@@ -109,6 +109,7 @@ func start(t testing.TB, cfg Config) *gateway {
 		name := fmt.Sprintf("test-%x", rand.Uint64())
 		must(t, errOf(other.Create(t.Context(), cfs.Cred{Enforce: true}, cfs.RootIno, name, cfs.ModeDir|0o1777, 0, "", true)))
 		cfg.Root, cfg.Umask = "/"+name, cmp.Or(cfg.Umask, 0o022)
+		cfg.BucketsFollowUmask = true
 	}
 	g.posix = value(vfs.New(t.Context(), other, vfs.Export{Path: cfg.Root, Sync: true, Squash: vfs.SquashNone}))
 	t.Cleanup(func() { must(t, g.posix.Close(context.Background())) })

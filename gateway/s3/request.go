@@ -19,7 +19,6 @@ import (
 	"github.com/claudefs/claudefs/gateway/s3/internal/object"
 	"github.com/claudefs/claudefs/gateway/s3/internal/transport"
 	"github.com/claudefs/claudefs/internal/optrace"
-	"github.com/claudefs/claudefs/vfs"
 )
 
 // requestKey is the key of a request, both in fasthttp's user values and in its own context.
@@ -36,6 +35,8 @@ type request struct {
 
 	key              cfs.AccessKey // zero until the caller is authenticated
 	memory, document reservation
+	// guestOf holds the ACLs of the buckets in which the key is a guest; see readACL.
+	guestOf map[string]auth.ACL
 	// objectKey is read from the path before versitygw replaces that with its decoded form.
 	objectKey string
 	// isUpload is set if the backend reads the body. It too depends on the original path.
@@ -133,12 +134,11 @@ func accountOf(rc *fasthttp.RequestCtx) string {
 }
 
 // authenticate returns a context with the credentials of the account that versitygw has verified,
-// or with those of vfs.Nobody if there is none.
+// or with anonymous ones if there is none.
 func (r *request) authenticate(rc *fasthttp.RequestCtx) (context.Context, error) {
-	cred := cfs.Cred{UID: vfs.Nobody, GID: vfs.Nobody, Umask: r.server.cfg.Umask}
-	id := accountOf(rc)
+	id, umask := accountOf(rc), r.server.cfg.Umask
 	if id == "" {
-		return keyspace.WithCred(r, cred), nil
+		return keyspace.WithCred(r, keyspace.AnonymousCred(umask)), nil
 	}
 	if r.key.ID != id { // An account has no supplementary groups.
 		key, err := r.server.keys[kindOf(rc)].Get(id)
@@ -150,8 +150,11 @@ func (r *request) authenticate(rc *fasthttp.RequestCtx) (context.Context, error)
 		}
 		r.key = key
 	}
-	cred.UID, cred.GID, cred.Groups = r.key.UID, r.key.GID, r.key.Groups
-	return keyspace.WithCred(r, cred), nil
+	ctx := keyspace.WithCred(r, cfs.Cred{UID: r.key.UID, GID: r.key.GID, Groups: r.key.Groups, Umask: umask})
+	for bucket := range r.guestOf {
+		ctx = keyspace.WithGuest(ctx, bucket)
+	}
+	return ctx, nil
 }
 
 // ownerID returns the ID that a response shows for a user. Clients expect to own what they have

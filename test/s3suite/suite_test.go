@@ -131,7 +131,7 @@ func startGateway(t *testing.T) *integration.S3Conf {
 	must(t, err)
 	// Anonymous callers write into public buckets, which needs a umask of 0. The suite also expects
 	// other regions to be refused.
-	g, err := s3.Start(ctx, s3.Config{Client: c, Region: s3.DefaultRegion, Listen: "127.0.0.1:0"})
+	g, err := s3.Start(ctx, s3.Config{Client: c, BucketsFollowUmask: true, Region: s3.DefaultRegion, Listen: "127.0.0.1:0"})
 	must(t, err)
 	t.Cleanup(func() { must(t, g.Close(context.Background())) })
 	return integration.NewS3Conf(integration.WithEndpoint("http://"+g.Addr().String()), integration.WithRegion(s3.DefaultRegion),

@@ -20,16 +20,22 @@ import (
 	"github.com/claudefs/claudefs/vfs"
 )
 
-// Store manages the buckets in the root of a file system.
-type Store struct {
-	fs    *vfs.FS
-	owner func(ctx context.Context, uid uint32) string
+// Config configures a Store.
+type Config struct {
+	// Owner returns the ID that a response shows for a user.
+	Owner func(ctx context.Context, uid uint32) string
+	// ModeFromUmask gives a new bucket the mode of any other directory, instead of 0700.
+	ModeFromUmask bool
 }
 
-// New returns a Store. owner returns the ID that a response shows for a user.
-func New(fs *vfs.FS, owner func(ctx context.Context, uid uint32) string) *Store {
-	return &Store{fs, owner}
+// Store manages the buckets in the root of a file system.
+type Store struct {
+	fs  *vfs.FS
+	cfg Config
 }
+
+// New returns a Store.
+func New(fs *vfs.FS, cfg Config) *Store { return &Store{fs, cfg} }
 
 // Create creates a bucket for the caller. acl is versitygw's encoding of its ACL.
 func (s *Store) Create(ctx context.Context, in *s3.CreateBucketInput, acl []byte) error {
@@ -45,14 +51,22 @@ func (s *Store) Create(ctx context.Context, in *s3.CreateBucketInput, acl []byte
 		return err
 	}
 	settings := map[Setting][]byte{tagsSetting: keyspace.Pairs(tags).Encode()}
-	if settings[grantsSetting], err = encodeGrants(acl); err != nil {
+	grants, err := encodeGrants(acl)
+	if err != nil {
 		return err
 	}
 	if in.ObjectOwnership != types.ObjectOwnershipBucketOwnerEnforced {
 		settings[ownershipSetting] = []byte(in.ObjectOwnership)
 	}
+	private, err := s.closedByDefault(ctx)
+	if err != nil {
+		return err
+	}
+	if private {
+		settings[privateXattr] = []byte("1")
+	}
 	mode := uint32(0o777)
-	if in.ACL == types.BucketCannedACLPrivate {
+	if private || in.ACL == types.BucketCannedACLPrivate {
 		mode = 0o700
 	}
 	made, err := s.fs.Mkdir(ctx, cred, s.fs.Root(), name, mode)
@@ -60,13 +74,13 @@ func (s *Store) Create(ctx context.Context, in *s3.CreateBucketInput, acl []byte
 		return s.explainCreate(ctx, name, err)
 	}
 	ctx = contact.Detach(ctx) // A repeated request would find the bucket, and not store its settings.
-	if settings[grantsSetting] != nil && isClosed(&made.Attr) {
-		err = errClosed()
-	}
 	for setting, value := range settings {
 		if err == nil && len(value) > 0 {
 			err = s.write(ctx, made.Attr.Ino, setting, value)
 		}
+	}
+	if err == nil && grants != nil {
+		err = s.grant(ctx, &keyspace.Bucket{FS: s.fs, Cred: cred, Name: name, Attr: made.Attr}, grants)
 	}
 	if err != nil {
 		_, undoErr := s.fs.Rmdir(ctx, cred, s.fs.Root(), name)

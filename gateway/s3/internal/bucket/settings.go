@@ -12,7 +12,6 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
-	"github.com/claudefs/claudefs/perm"
 )
 
 // Setting is the name of the extended attribute that holds a setting.
@@ -49,14 +48,20 @@ func (s *Store) read(ctx context.Context, name string, setting Setting) (cfs.Att
 	if err != nil {
 		return dir, nil, err
 	}
-	value, err := s.fs.GetXattr(ctx, cfs.Cred{}, dir.Ino, string(setting))
-	switch {
-	case errors.Is(err, cfs.NoAttr):
-		return dir, nil, nil
-	case keyspace.IsMissing(err):
+	value, err := s.readAt(ctx, dir.Ino, setting)
+	if keyspace.IsMissing(err) {
 		return dir, nil, s3err.GetBucketErr(s3err.ErrNoSuchBucket, name)
 	}
 	return dir, value, err
+}
+
+// readAt is like read for a bucket's directory.
+func (s *Store) readAt(ctx context.Context, dir cfs.Ino, setting Setting) ([]byte, error) {
+	value, err := s.fs.GetXattr(ctx, cfs.Cred{}, dir, string(setting))
+	if errors.Is(err, cfs.NoAttr) {
+		return nil, nil
+	}
+	return value, err
 }
 
 func (s *Store) write(ctx context.Context, dir cfs.Ino, setting Setting, value []byte) error {
@@ -72,16 +77,16 @@ func (s *Store) write(ctx context.Context, dir cfs.Ino, setting Setting, value [
 	return nil
 }
 
-// OpenOwned returns a bucket's directory if the caller is its owner or user 0.
-func (s *Store) OpenOwned(ctx context.Context, name string) (cfs.Ino, error) {
+// OpenOwned returns a bucket if the caller is its owner or user 0.
+func (s *Store) OpenOwned(ctx context.Context, name string) (*keyspace.Bucket, error) {
 	b, err := keyspace.OpenBucket(ctx, s.fs, name)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	if b.Cred.UID != 0 && b.Cred.UID != b.Attr.UID {
-		return 0, s3err.GetAPIError(s3err.ErrAccessDenied)
+		return nil, s3err.GetAPIError(s3err.ErrAccessDenied)
 	}
-	return b.Attr.Ino, nil
+	return b, nil
 }
 
 // Get returns a setting without a permission check. If it is absent, the error has the given code.
@@ -95,17 +100,17 @@ func (s *Store) Get(ctx context.Context, name string, setting Setting, absent s3
 
 // Put changes a setting, or removes it if value is empty. The caller must be the owner or user 0.
 func (s *Store) Put(ctx context.Context, name string, setting Setting, value []byte) error {
-	dir, err := s.OpenOwned(ctx, name)
+	b, err := s.OpenOwned(ctx, name)
 	if err != nil {
 		return err
 	}
-	return s.write(ctx, dir, setting, value)
+	return s.write(ctx, b.Attr.Ino, setting, value)
 }
 
 // Owner returns the ID of a bucket's owner.
 func (s *Store) Owner(ctx context.Context, name string) (string, error) {
 	dir, err := s.open(ctx, name)
-	return s.owner(ctx, dir.UID), err
+	return s.cfg.Owner(ctx, dir.UID), err
 }
 
 // ACL returns a bucket's ACL in versitygw's encoding, without a permission check.
@@ -120,28 +125,8 @@ func (s *Store) ACL(ctx context.Context, name string) ([]byte, error) {
 			return nil, cfs.E("read "+string(grantsSetting)+" of bucket "+name, cfs.Corrupt, err)
 		}
 	}
-	owner := auth.Grantee{Access: s.owner(ctx, dir.UID), Permission: auth.PermissionFullControl, Type: types.TypeCanonicalUser}
+	owner := auth.Grantee{Access: s.cfg.Owner(ctx, dir.UID), Permission: auth.PermissionFullControl, Type: types.TypeCanonicalUser}
 	return json.Marshal(auth.ACL{Owner: owner.Access, Grantees: append([]auth.Grantee{owner}, grants...)})
-}
-
-// PutACL is like Put for an ACL in versitygw's encoding. An ACL that names only the owner also
-// closes the directory to other users, and any other is refused for a closed directory.
-func (s *Store) PutACL(ctx context.Context, name string, acl []byte) error {
-	value, err := encodeGrants(acl)
-	if err != nil {
-		return err
-	}
-	b, err := keyspace.OpenBucket(ctx, s.fs, name)
-	if err != nil {
-		return err
-	}
-	if value != nil && isClosed(&b.Attr) && perm.ActsAsOwner(b.Cred, &b.Attr) {
-		return errClosed()
-	}
-	if err := s.Put(ctx, name, grantsSetting, value); err != nil || value != nil {
-		return err
-	}
-	return b.MakePrivate(ctx, b.Attr.Ino)
 }
 
 // encodeGrants leaves out the owner's entries, so that the ACL follows a chown of the directory.
@@ -199,13 +184,4 @@ func (s *Store) PutOwnership(ctx context.Context, name string, ownership types.O
 		ownership = noOwnership
 	}
 	return s.Put(ctx, name, ownershipSetting, []byte(ownership))
-}
-
-// isClosed reports whether a directory admits only its owner, whatever its bucket's ACL grants.
-func isClosed(dir *cfs.Attr) bool { return dir.Mode&0o077 == 0 }
-
-func errClosed() error {
-	refusal := s3err.GetAPIError(s3err.ErrNotImplemented)
-	refusal.Description = "An ACL cannot open a bucket whose directory is closed to other users. Use chmod before you set the ACL."
-	return refusal
 }

@@ -165,20 +165,34 @@ func (s *Store) ResolvePrincipals(principals []string) ([]string, error) {
 	}))
 }
 
+// guestToken marks the account of a guest. The session token is the only part of an account, apart
+// from its key, that versitygw passes to EvaluatePolicy. It never takes one from a request.
+const guestToken = "guest"
+
+// SetGuest returns account as that of a guest, who may do only what a bucket's policy or ACL
+// allows, or as an ordinary one.
+func SetGuest(account auth.Account, guest bool) auth.Account {
+	account.SessionToken = ""
+	if guest {
+		account.SessionToken = guestToken
+	}
+	return account
+}
+
 // EvaluatePolicy implements auth.PolicyEvaluator. It allows every action, which leaves the decision
-// to POSIX permissions unless a bucket policy denies the request.
-func (s *Store) EvaluatePolicy(_, _ string, actions []auth.Action, resources []string, _ map[string][]string) (auth.PolicyEvaluation, error) {
+// to POSIX permissions unless a bucket policy denies the request. It allows a guest nothing.
+func (s *Store) EvaluatePolicy(_, token string, actions []auth.Action, resources []string, _ map[string][]string) (auth.PolicyEvaluation, error) {
 	var result auth.PolicyEvaluation
-	allowAll(&result.Decisions, len(resources), len(actions))
+	decide(&result.Decisions, len(resources), len(actions), token != guestToken)
 	return result, nil
 }
 
-// allowAll fills a matrix of decisions, whose type and constants versitygw does not export.
-func allowAll[Decision ~int](matrix *[][]Decision, rows, columns int) {
-	const allow = 1
+// decide fills a matrix of decisions, whose type and constants versitygw does not export.
+func decide[Decision ~int](matrix *[][]Decision, rows, columns int, allowed bool) {
+	const allow = 1 // Zero means that no statement matches.
 	row := make([]Decision, columns)
-	for i := range row {
-		row[i] = allow
+	if allowed {
+		row = slices.Repeat([]Decision{allow}, columns)
 	}
 	for range rows {
 		*matrix = append(*matrix, row)

@@ -32,6 +32,8 @@ type Bucket struct {
 	Cred cfs.Cred
 	Name string
 	Attr cfs.Attr // of the directory
+	// entered makes Child skip the permission check of the bucket's own directory.
+	entered bool
 }
 
 // IsBucketName reports whether a directory of this name is a bucket: it has 3 to 63 lowercase
@@ -61,13 +63,20 @@ func OpenBucket(ctx context.Context, fs *vfs.FS, name string) (*Bucket, error) {
 	if err != nil {
 		return nil, err
 	}
+	if ctx.Value(guestKey{name}) != nil {
+		cred = asGuest(cred)
+	}
 	return &Bucket{FS: fs, Cred: cred, Name: name, Attr: attr}, nil
 }
 
 // Child looks up a name in a directory of the bucket. It hides snapshots: a key inside one would
 // evade a bucket policy that names the live key. It also hides UploadsDirName.
 func (b *Bucket) Child(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr, error) {
-	attr, err := b.FS.Lookup(ctx, b.Cred, dir, name)
+	cred := b.Cred
+	if b.entered && dir == b.Attr.Ino {
+		cred = cfs.Cred{}
+	}
+	attr, err := b.FS.Lookup(ctx, cred, dir, name)
 	if err == nil && (attr.Ino == dir.SnapshotsDir() || name == UploadsDirName) {
 		return cfs.Attr{}, cfs.E("look up key", cfs.NotFound, nil)
 	}

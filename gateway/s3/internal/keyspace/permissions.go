@@ -12,7 +12,7 @@ import (
 // Anonymous returns the bucket as a caller without a key sees it.
 func (b *Bucket) Anonymous() *Bucket {
 	view := *b
-	view.Cred = cfs.Cred{UID: vfs.Nobody, GID: vfs.Nobody}
+	view.Cred = AnonymousCred(0)
 	return &view
 }
 
@@ -55,8 +55,11 @@ func (b *Bucket) MakePrivate(ctx context.Context, dir cfs.Ino) error {
 func (b *Bucket) ReplacementPermissions(ctx context.Context, key string, old cfs.Attr, private bool) (_ *vfs.Permissions, err error) {
 	isLink := old.Mode&cfs.ModeType == cfs.ModeSymlink
 	if isLink {
-		// The new file is not protected by the directories of the link's target.
-		switch old, err = b.Anonymous().followLinks(ctx, key); {
+		// The new file is not protected by the directories of the link's target, apart from the
+		// bucket's own.
+		anybody := b.Anonymous()
+		anybody.entered = true
+		switch old, err = anybody.followLinks(ctx, key); {
 		case errors.Is(err, cfs.Access):
 			return &vfs.Permissions{UID: b.Cred.UID, GID: b.Cred.GID, ACL: perm.ModeACL(0o600)}, nil
 		case err != nil && !IsMissing(err):

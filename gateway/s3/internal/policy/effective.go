@@ -37,7 +37,7 @@ func Effective(document []byte, bucket string, keys ...string) (_ []byte, broade
 	effective, copies := []map[string]any{}, conflictCopies(keys)
 	for _, raw := range statements {
 		s, err := parseStatement(raw)
-		allows := slices.Equal(values(s["effect"]), []string{"Allow"})
+		allows := s.allows()
 		if err != nil && allows {
 			continue
 		} else if err != nil {
@@ -70,6 +70,17 @@ func Effective(document []byte, bucket string, keys ...string) (_ []byte, broade
 	document, err = json.Marshal(map[string]any{"Statement": effective})
 	return document, broadened, err
 }
+
+// Allows reports whether a policy that has passed Check has a statement with the effect Allow.
+func Allows(document []byte) bool {
+	statements, _ := parseDocument(document) // An absent policy has none.
+	return slices.ContainsFunc(statements, func(raw json.RawMessage) bool {
+		s, _ := parseStatement(raw)
+		return s.allows()
+	})
+}
+
+func (m members) allows() bool { return slices.Equal(values(m["effect"]), []string{"Allow"}) }
 
 // broaden returns a Deny that refuses at least what a statement was meant to refuse. Each element
 // that is missing or cannot be enforced matches everything.
