@@ -36,6 +36,7 @@ type controllerFlags struct {
 	socket   string
 	servers  []string
 	classes  []string
+	open     []string
 	secret   string
 	identity clientcmd.Identity
 	metrics  serveMetrics
@@ -48,6 +49,7 @@ func newControllerCmd() *cobra.Command {
 	fl.StringVar(&f.socket, "socket", "", "unix socket to serve on")
 	fl.StringSliceVar(&f.servers, "server", nil, "servers, each HOST[:PORT] or unix:PATH; one that responds is enough")
 	fl.StringArrayVar(&f.classes, "class", nil, "NAME=PATH: a class and its directory in the cluster; can be repeated")
+	fl.StringArrayVar(&f.open, "open-claims", nil, "a class whose new claims are open to users outside their pods; can be repeated")
 	fl.StringVar(&f.secret, "identity-secret", "", "existing Kubernetes Secret that keeps a copy of --identity-dir")
 	f.identity.Add(fl)
 	f.identity.AddToken(fl)
@@ -59,6 +61,11 @@ func (f *controllerFlags) run(ctx context.Context, log *slog.Logger) error {
 	classes, err := parseClasses(f.classes)
 	if err != nil {
 		return cli.Usage("--class", "%v", err)
+	}
+	for _, name := range f.open {
+		if classes[name] == "" {
+			return cli.Usage("--open-claims", "unknown class %q: want the name of a --class", name)
+		}
 	}
 	reg, stop, err := f.metrics(log)
 	if err != nil {
@@ -89,7 +96,7 @@ func (f *controllerFlags) run(ctx context.Context, log *slog.Logger) error {
 	if err != nil {
 		return clientcmd.ExplainDial(err)
 	}
-	return errors.Join(driver.ServeController(ctx, f.socket, volumes, reg, log), volumes.Close())
+	return errors.Join(driver.ServeController(ctx, f.socket, volumes, f.open, reg, log), volumes.Close())
 }
 
 func parseClasses(args []string) (map[string]string, error) {

@@ -69,7 +69,7 @@ func addMountDir(cmd *cobra.Command) func() (string, error) {
 		if !filepath.IsAbs(*dir) {
 			return "", cli.Usage("--mount-dir", "want an absolute path")
 		}
-		// Claims are writable by all users, so those of the node must not reach them.
+		// Open claims are writable by all users, so those of the node must not reach them.
 		if err := os.MkdirAll(*dir, 0o700); err != nil {
 			return "", err
 		}

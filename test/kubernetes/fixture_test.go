@@ -89,9 +89,11 @@ func stop(cmd *exec.Cmd, signal syscall.Signal) error {
 	return errors.Join(cmd.Process.Signal(signal), cmd.Wait())
 }
 
-func (d *driver) startController() {
-	d.controller = d.start("controller", "--socket", d.path("controller.sock"), "--class", class+"="+classDir,
-		"--server", strings.Join(d.cluster.Addrs(), ","), "--token", d.controllerToken, "--identity-dir", d.path("admin"))
+func (d *driver) startController(flags ...string) {
+	d.controller = d.start(append([]string{
+		"controller", "--socket", d.path("controller.sock"), "--class", class + "=" + classDir,
+		"--server", strings.Join(d.cluster.Addrs(), ","), "--token", d.controllerToken, "--identity-dir", d.path("admin"),
+	}, flags...)...)
 }
 
 func (d *driver) startPlugin(flags ...string) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"slices"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"github.com/prometheus/client_golang/prometheus"
@@ -26,14 +27,16 @@ const (
 type controller struct {
 	csi.UnimplementedControllerServer
 	volumes *provision.Provisioner
-	busy    busySet // volume IDs and snapshot names
+	open    []string // classes
+	busy    busySet  // volume IDs and snapshot names
 }
 
-// ServeController serves the controller on a unix socket until ctx ends.
-func ServeController(ctx context.Context, socket string, volumes *provision.Provisioner, reg prometheus.Registerer, log *slog.Logger) error {
+// ServeController serves the controller on a unix socket until ctx ends. open names the classes
+// whose new volumes are open to all users of a mount.
+func ServeController(ctx context.Context, socket string, volumes *provision.Provisioner, open []string, reg prometheus.Registerer, log *slog.Logger) error {
 	return serve(ctx, socket, reg, log, func(s *grpc.Server) {
 		csi.RegisterIdentityServer(s, identityServer{})
-		csi.RegisterControllerServer(s, &controller{volumes: volumes})
+		csi.RegisterControllerServer(s, &controller{volumes: volumes, open: open})
 	})
 }
 
@@ -66,6 +69,7 @@ func (c *controller) CreateVolume(ctx context.Context, req *csi.CreateVolumeRequ
 		volume.CapacityBytes, err = c.volumes.Create(ctx, provision.Request{
 			Volume: id, Bytes: req.CapacityRange.GetRequiredBytes(), LimitBytes: req.CapacityRange.GetLimitBytes(), Source: source,
 			Claim: provision.Claim{Namespace: req.Parameters[namespaceParameter], Name: req.Parameters[claimParameter]},
+			Open:  slices.Contains(c.open, id.Class),
 		})
 		return err
 	})

@@ -38,6 +38,8 @@ type Request struct {
 	// if it is zero the new volume is empty.
 	Source handle.Snapshot
 	Claim  Claim
+	// Open lets all users of a mount enter the volume. Otherwise only its pods and root can.
+	Open bool
 }
 
 func (r Request) isClone() bool { return r.Source != handle.Snapshot{} }
@@ -175,6 +177,13 @@ func (p *Provisioner) runBuild(ctx context.Context, b *build, class dir) (err er
 	v, err := create(ctx, b, path.Join(b.staging.path, b.name))
 	if err != nil {
 		return err
+	}
+	if !b.Open {
+		// Pods get the data directory by a bind mount, so they need no access to its parent. Until
+		// the volume is complete, the staging directory keeps other users out.
+		if _, err := p.fs.SetAttr(ctx, cfs.Cred{}, v.Ino, cfs.SetMode, cfs.Attr{Mode: 0o700}); err != nil {
+			return err
+		}
 	}
 	return p.writeRecord(ctx, v.Ino, record{Bytes: b.size, Source: b.sourceID(), Claim: b.Claim})
 }

@@ -5,7 +5,7 @@
 //
 // All durable state is in the directory of a class:
 //
-//	NAME                a complete volume, with its record in an extended attribute
+//	NAME                a complete volume, with its record in an extended attribute; mode 0700
 //	NAME/data           the directory that pods see
 //	.csi-new/NAME@TAG   a volume that is being built
 //	.csi-trash/NAME@TAG a deleted volume, until it is purged and has no snapshots
