@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -102,6 +103,11 @@ func checkValues(t *testing.T) {
 			t.Errorf("with %s, the mount gets the flag %q, want %q", field, got, want)
 		}
 	}
+	values = writeYAML(t, "image: i\nservers: [s]\ntls: false\nclasses: [{name: a, path: /a}, {name: b, path: /b, openClaims: true}]")
+	out := harness.Output(t, "helm", "template", chart(t), "-f", values)
+	if got := regexp.MustCompile(`--open-claims\S*`).FindAllString(out, -1); !slices.Equal(got, []string{"--open-claims=b"}) {
+		t.Errorf("the controller gets the flags %q, want one for the class b", got)
+	}
 }
 
 func checkClaims(t *testing.T) {
@@ -110,6 +116,10 @@ func checkClaims(t *testing.T) {
 	startPod(t, "source", "source")
 	volume := filepath.Join(classPoint, kubectl(t, "get pvc/source -o jsonpath={.spec.volumeName}"))
 	harness.WantText(t, claimRecord(t, volume), `"namespace":"default","claim":"source"`)
+	harness.WantText(t, harness.Output(t, "stat", "-c", "mode %a", volume), "mode 700")
+	harness.WantText(t, inPod(t, "source", "grep ' /data ' /proc/mounts"), "nosuid", "nodev")
+	status := harness.Output(t, "cat", fmt.Sprintf("/proc/%d/status", onlyProcess(t, "/bin/cfs-csi", "controller")))
+	harness.WantText(t, status, "NoNewPrivs:\t1", "CapBnd:\t0000000000000000")
 	harness.WantText(t, inPod(t, "source", "df -k .; "+fill+" || stat -c %u:%g f"), " 32768 ", "quota exceeded", "1000:2000")
 	kubectl(t, `patch pvc/source -p {"spec":{"resources":{"requests":{"storage":"128Mi"}}}}`)
 	await(t, "pvc/source", ".status.capacity.storage", "128Mi")

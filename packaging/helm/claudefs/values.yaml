@@ -22,6 +22,7 @@ classes: []
 #    token: cfs1....          # from "cfs admin token create --grant NAME --uses N"
 #    tokenSecret: NAME        # an existing Secret whose key "token" replaces token
 #    reclaimPolicy: Delete
+#    openClaims: true         # users of other mounts may read and change new claims
 #    cacheDir: /ssd/claudefs  # a directory of each node, for passthrough
 #    commitOnClose: true      # close waits for the commit, as on NFS
 #    options: [noatime, cache_size=500GiB]  # as for "cfs mount -o"

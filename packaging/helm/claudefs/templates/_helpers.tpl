@@ -20,6 +20,11 @@ automountServiceAccountToken: false
 {{- end }}
 {{- end }}
 
+{{/* The controller's pod is in its node's network, where even a default capability is too much. */}}
+{{- define "claudefs.unprivileged" -}}
+{allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+{{- end }}
+
 {{/* "helm upgrade --reuse-values" omits the defaults of new values, so templates supply them. */}}
 {{- define "claudefs.identitySecret" -}}
 {{ .Values.controllerIdentitySecret | default "claudefs-controller-identity" }}

@@ -31,6 +31,10 @@ spec:
             - {{ print "--server=" (join "," .Values.servers) | quote }}
             {{- range .Values.classes }}
             - {{ print "--class=" .name "=" .path | quote }}
+            {{- /* This is not a parameter of the StorageClass, because those cannot change. */}}
+            {{- if .openClaims }}
+            - --open-claims={{ .name }}
+            {{- end }}
             {{- end }}
             {{- if .Values.tls }}
             - --token=@/token/token
@@ -43,6 +47,7 @@ spec:
             - --metrics=:{{ . }}
           ports: [{name: metrics, containerPort: {{ . }}}]
           {{- end }}
+          securityContext: {{ include "claudefs.unprivileged" . }}
           startupProbe:
             exec: {command: [test, -S, /csi/csi.sock]}
             periodSeconds: 2
@@ -69,6 +74,7 @@ spec:
             {{- else if eq $name "snapshotter" }}
             - --feature-gates=CSIVolumeGroupSnapshot=false
             {{- end }}
+          securityContext: {{ include "claudefs.unprivileged" $ }}
           volumeMounts:
             - {name: socket, mountPath: /csi}
         {{- end }}
