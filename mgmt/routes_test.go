@@ -276,8 +276,8 @@ func TestUsersSeeOnlyPathsTheyCouldList(t *testing.T) {
 		token   mgmt.Token
 		volumes []string // The snapshots of "closed" are inside it.
 	}{
-		{s.token(mgmt.RoleReadOnly, user, 1, group), []string{"closed", "group/v", "open/v", "search/deep/v"}},
-		{s.token(mgmt.RoleReadOnly, user+1, 1), []string{"acl/v", "closed", "open/v", "search/deep/v"}},
+		{s.token(mgmt.RoleReadOnly, user, 1, group), []string{"closed", "group/v", "open/v"}},
+		{s.token(mgmt.RoleReadOnly, user+1, 1), []string{"acl/v", "closed", "open/v"}},
 		{s.token(mgmt.RoleReadOnly, 0, 0), all},
 		{s.token(mgmt.RoleAdmin, user, 1), all},
 	} {

@@ -24,7 +24,8 @@ type view struct {
 	err  error
 }
 
-// dirAccess is what a caller may do with a directory, given that it can search all ancestors.
+// dirAccess is what a caller may do with a directory. It is zero unless the caller can search all
+// ancestors and knows every name in the path, by listing its parent or by owning it.
 type dirAccess struct{ search, list bool }
 
 // view returns the caller's view. An administrator manages all volumes, and so sees their paths.
@@ -62,6 +63,11 @@ func (v *view) lookUp(dir string) (dirAccess, error) {
 		return dirAccess{}, err
 	}
 	cred := v.c.call.caller.cred()
+	// A directory of mode 0711 protects everything whose name the caller cannot guess.
+	knowsName := attr.UID == cred.UID || v.shows(dir)
+	if !knowsName {
+		return dirAccess{}, nil
+	}
 	var acl perm.ACL
 	if perm.NeedsACL(cred, &attr) {
 		raw, err := v.c.Xattr(v.c.ctx, attr.Ino, cfs.XattrACLAccess)
