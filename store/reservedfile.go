@@ -39,15 +39,19 @@ func (f *reservedFile) read(isValid func([]byte) bool) ([]byte, error) {
 	if isValid(content) {
 		return content, nil
 	}
+	if !found {
+		failure = nil
+	}
 	for i := range 2 {
 		b, exists, err := f.copyAt(i).read()
 		if content, ok := unframe(b); ok && (len(content) == 0 || isValid(content)) {
 			f.intact = i
 			return content, nil
 		}
-		// A crash can leave a copy empty just after its creation.
-		found = found || exists && len(b) > 0
-		failure = errors.Join(failure, err)
+		if exists {
+			// A crash can leave a copy empty just after its creation.
+			found, failure = found || len(b) > 0, errors.Join(failure, err)
+		}
 	}
 	if found && failure == nil {
 		failure = errors.New("invalid length or checksum")
