@@ -70,9 +70,9 @@ show
 as $bin/cfs umount $point
 `
 	sameLines(t, inNamespaces(t, script, filepath.Dir(testkit.Install(t, "cfs")), s.addr, mountDir(t)), []string{
-		"rw,relatime,nosymfollow,sync,dirsync,*",
+		"rw,nosuid,nodev,relatime,nosymfollow,sync,dirsync,*",
 		"*Too many levels of symbolic links",
-		"ro,relatime,sync,dirsync,*",
+		"ro,nosuid,nodev,relatime,sync,dirsync,*",
 		"*unmount and mount again", "status 32",
 		"*unmount and mount again", "status 32",
 		"*option sync: cannot be combined with --write-passthrough", "status 1",

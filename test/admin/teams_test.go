@@ -47,10 +47,13 @@ func TestConfinedMount(t *testing.T) {
 
 	// Each call fails by itself, also where the mount would defer it.
 	privileged := []string{"mknod null c 1 3", "cp set id && chmod u+s id", "install -m 2755 set gid",
-		"cp set cap && setfattr -n security.capability -v 0x0100000200200000000000000000000000000000 cap",
 		`perl -e 'use Fcntl; sysopen(F, "created", O_CREAT|O_WRONLY, 04755) or die $!'`}
 	for i, change := range privileged {
 		want(fmt.Sprintf("mkdir teams/vision/%[1]d && cd teams/vision/%[1]d && cp ../set . && ! (%[2]s) && sync .", i, change), "Operation not permitted")
+	}
+	netRaw := append([]byte{1, 0, 0, 2, 0, 0x20}, make([]byte, 14)...)
+	if err := unix.Setxattr(point+"/teams/vision/set", "security.capability", netRaw, 0); err != unix.EPERM {
+		t.Errorf("setting a file capability: %v, want EPERM", err)
 	}
 	want("cd teams/vision; mknod whiteout c 0 0 && mkdir -m 2775 shared && install -o 7 -g 7 -m 6755 set users && sync . && stat -c %a users", "6755")
 	admin("grant set vision --limit-ops 100000")
