@@ -176,6 +176,26 @@ func Descendants(all []Identity, key, spare string) []Identity {
 	return slices.DeleteFunc(found, func(id Identity) bool { return id.Revoked })
 }
 
+// PossibleDescendants returns the keys that are not revoked, and may have come from a key although
+// the cluster has not recorded that: they are newer, and their token had no known creator.
+func PossibleDescendants(all []Identity, key string) []Identity {
+	found := []Identity{}
+	i := slices.IndexFunc(all, func(id Identity) bool { return id.Key == key })
+	var since time.Time
+	if i >= 0 {
+		if role := pki.ParseRole(all[i].Role); role != cfs.RoleAdmin && role != cfs.RoleStorage {
+			return found // It cannot create tokens.
+		}
+		since = all[i].Enrolled
+	}
+	for _, id := range all {
+		if id.Key != key && id.EnrolledBy == "" && !id.Revoked && !id.Enrolled.Before(since) {
+			found = append(found, id)
+		}
+	}
+	return found
+}
+
 // Revoke permanently rejects all certificates of a key, closes its connections, and cancels the
 // tokens that it has created. For the key of a server it first makes the check of
 // Maintenance.OKToStop.

@@ -26,6 +26,9 @@ func TestGolden(t *testing.T) {
 	for _, name := range slices.AppendSeq(slices.Concat(otherOptions, contextOptions), maps.Keys(plainOptions)) {
 		options = append(options, "cfs mount -o "+name+": option")
 	}
+	for name := range enablingOptions {
+		options = append(options, "cfs mount -o "+name+": option")
+	}
 	// The commands build these objects inline. TestRecordedClusters in test/compat runs the
 	// commands and compares their output with the list.
 	type object = map[string]any
@@ -59,7 +62,7 @@ func TestGolden(t *testing.T) {
 			"admin journal remove":    text,
 			"admin journal tail":      admincmd.ChangeLine{},
 			"admin nodes":             object{"nodes": []admin.Node{}, "feature_level": 0},
-			"admin revoke":            text,
+			"admin revoke":            admincmd.Revocation{},
 			"admin scrub":             admin.ScrubResult{},
 			"admin space":             admin.SpaceAccount{},
 			"admin session expire":    text,

@@ -40,15 +40,17 @@ func TestStolenKey(t *testing.T) {
 	out := run("successor", "revoke "+keys["stolen"])
 	harness.WantText(t, out, `(admin, "spare")`)
 	harness.WantText(t, out, keys["mount"])
-	if strings.Contains(out, "warning") || strings.Contains(out, keys["fleet"]) {
-		t.Errorf("revoke names a token of the server, or a key of its caller:\n%s", out)
+	if strings.Contains(out, "warning") {
+		t.Errorf("revoke names a token of the server:\n%s", out)
 	}
 	if _, _, err := harness.RunCFS(t, args("again", "enrol --token "+spare)...); err == nil {
 		t.Error("the revoked key's token has enrolled an administrator")
 	}
 	run("thief", "token list") // Only --descendants revokes it.
 
-	harness.WantText(t, run("successor", "revoke --descendants "+keys["stolen"]), `(client, "second")`)
+	out = run("successor", "revoke --descendants "+keys["stolen"])
+	harness.WantText(t, out, `(client, "second")`)
+	harness.WantText(t, out, keys["fleet"]) // It stays, because it came from the caller's key.
 	for line := range strings.Lines(run("root", "identity list")) {
 		key := strings.Fields(line)[0]
 		want := key == keys["stolen"] || key == keys["thief"] || key == keys["mount"]

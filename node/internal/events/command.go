@@ -148,6 +148,9 @@ func describeGrant(m *wirepb.Admin) (text string) {
 	if m.Privileged != nil {
 		text = fmt.Sprint(", privileged=", *m.Privileged)
 	}
+	if l := m.Grant.Limit; l != nil {
+		text += fmt.Sprintf(", limits %d ops/s and %d bytes/s", l.Ops, l.Bytes)
+	}
 	for _, v := range m.Grant.Volumes {
 		mode := "ro"
 		if cfs.GrantMode(v.Mode) == cfs.GrantReadWrite {

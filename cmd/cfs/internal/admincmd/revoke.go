@@ -17,93 +17,111 @@ func (f *adminFlags) revokeCommand() *cobra.Command {
 	var opt admin.Options
 	var descendants bool
 	cmd := f.command("revoke KEYID", "permanently reject a key's certificates, close its connections and cancel its tokens", 1, func(r *adminRun) error {
-		v := &revocation{run: r, key: r.args[0], Descendants: []admin.Identity{}, Revoked: []string{}}
+		v := &Revocation{run: r, RevokedKey: RevokedKey{Key: r.args[0]}, Revoked: []RevokedKey{}}
 		return v.execute(opt, descendants)
 	})
 	cmd.Flags().BoolVar(&opt.Force, "force", false, "revoke a server's key even if the server is not safe to stop")
-	cmd.Flags().BoolVar(&descendants, "descendants", false, "also revoke the keys that came from this one, except your own and those of servers")
+	cmd.Flags().BoolVar(&descendants, "descendants", false, "also revoke the keys that came from this one, except for servers, your own, and what came from your own")
 	return cmd
 }
 
-// revocation is one run of "cfs admin revoke", and its result.
-type revocation struct {
-	run *adminRun
-	key string
-
-	Text        string           `json:"text"`
-	Revoked     []string         `json:"revoked_descendants"` // the result for each
-	Descendants []admin.Identity `json:"descendants"`         // those that still work
+// RevokedKey is the result for one key.
+type RevokedKey struct {
+	Key    string        `json:"key"`
+	Text   string        `json:"text"`
+	Tokens []admin.Token `json:"cancelled_tokens"`
 }
 
-func (v *revocation) execute(opt admin.Options, descendants bool) (err error) {
-	revokesItself := v.ownKey() == v.key
-	if revokesItself && descendants {
-		return cli.Usage("--descendants", "the command would cut itself off: run it with another key, or as root on a server")
+// Revocation is one run of "cfs admin revoke", and its result.
+type Revocation struct {
+	run        *adminRun
+	identities []admin.Identity
+	tokens     []admin.Token
+
+	RevokedKey
+	Revoked []RevokedKey `json:"revoked_descendants"`
+	// These keys still work.
+	Descendants []admin.Identity `json:"descendants"`
+	Unknown     []admin.Identity `json:"possible_descendants"`
+}
+
+func (v *Revocation) execute(opt admin.Options, descendants bool) (err error) {
+	if descendants && v.ownKey() == v.Key {
+		return cli.Usage("--descendants", "the command would cut itself off: run it with another key, or on another server")
 	}
-	// The list comes first too, because the revoked key may be the one that reaches the cluster.
+	// The lists come first, because the revoked key may be the one that reaches the cluster.
 	if err := v.list(); err != nil {
 		return err
 	}
-	if v.Text, err = v.run.RevokeWith(v.run.ctx, v.key, opt); err != nil {
+	if v.RevokedKey, err = v.revoke(v.Key, opt); err != nil {
 		return err
 	}
 	if descendants {
 		err = v.revokeDescendants()
 	}
-	return cmp.Or(v.print(), err)
+	v.Descendants, v.Unknown = admin.Descendants(v.identities, v.Key, ""), admin.PossibleDescendants(v.identities, v.Key)
+	return cmp.Or(v.run.Print(v, v.write), err)
 }
 
-func (v *revocation) ownKey() string {
+func (v *Revocation) ownKey() string {
 	if v.run.store == nil || v.run.store.Identity() == nil {
 		return ""
 	}
 	return v.run.store.Identity().Who.Key
 }
 
-func (v *revocation) list() error {
-	all, err := v.run.Identities(v.run.ctx)
+func (v *Revocation) list() error {
+	identities, err := v.run.Identities(v.run.ctx)
 	if err == nil {
-		v.Descendants = admin.Descendants(all, v.key, v.ownKey())
+		v.identities = identities
+		v.tokens, err = v.run.Tokens(v.run.ctx)
 	}
 	return err
 }
 
+func (v *Revocation) revoke(key string, opt admin.Options) (RevokedKey, error) {
+	text, err := v.run.RevokeWith(v.run.ctx, key, opt)
+	byOther := func(t admin.Token) bool { return t.CreatedBy != key }
+	return RevokedKey{key, text, slices.DeleteFunc(slices.Clone(v.tokens), byOther)}, err
+}
+
 // revokeDescendants repeats until none is left, because one can enrol further keys until it is
 // revoked. It leaves servers to the administrator: their revocation stops them for good.
-func (v *revocation) revokeDescendants() error {
+func (v *Revocation) revokeDescendants() error {
 	isServer := func(id admin.Identity) bool { return id.Node != 0 }
 	for {
 		if err := v.list(); err != nil {
 			return err
 		}
-		machines := slices.DeleteFunc(slices.Clone(v.Descendants), isServer)
-		if len(machines) == 0 {
-			break
+		left := admin.Descendants(v.identities, v.Key, v.ownKey())
+		machines := slices.DeleteFunc(slices.Clone(left), isServer)
+		switch {
+		case len(left) == 0:
+			return nil
+		case len(machines) == 0:
+			return cfs.Errorf("", cfs.Busy, "the keys of servers were not revoked: remove and revoke each server that you have not added")
 		}
 		for _, id := range machines {
-			text, err := v.run.Revoke(v.run.ctx, id.Key)
+			revoked, err := v.revoke(id.Key, admin.Options{})
 			if err != nil {
 				return err
 			}
-			v.Revoked = append(v.Revoked, text)
-			v.Descendants = slices.DeleteFunc(v.Descendants, func(other admin.Identity) bool { return other.Key == id.Key })
+			v.Revoked = append(v.Revoked, revoked)
 		}
 	}
-	if len(v.Descendants) > 0 {
-		return cfs.Errorf("", cfs.Busy, "the keys of servers were not revoked: remove and revoke each server that you have not added")
-	}
-	return nil
 }
 
-func (v *revocation) print() error {
-	return v.run.Print(v, func(w io.Writer) error {
-		lines := append([]string{v.Text}, v.Revoked...)
-		if len(v.Descendants) == 0 {
-			return cli.PrintLines(w, lines...)
+func (v *Revocation) write(w io.Writer) error {
+	lines := []string{v.Text}
+	for _, other := range v.Revoked {
+		lines = append(lines, other.Text)
+	}
+	table := func(title string, keys []admin.Identity) error {
+		if len(keys) == 0 {
+			return nil
 		}
-		if err := cli.PrintLines(w, append(lines, "these keys came from it, and still work:")...); err != nil {
-			return err
-		}
-		return printIdentities(v.run.Output, v.Descendants)
-	})
+		return cmp.Or(cli.PrintLines(w, title), printIdentities(v.run.Output, keys))
+	}
+	return cmp.Or(cli.PrintLines(w, lines...), table("these keys came from it, and still work:", v.Descendants),
+		table("these keys may have come from it, because their origin is not recorded; they still work:", v.Unknown))
 }
