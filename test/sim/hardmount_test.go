@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"errors"
+	"net"
 	"sync/atomic"
 	"time"
 
@@ -47,7 +48,7 @@ func (m *hardMount) call(ctx context.Context, rpc func(*nfsclient.Client) error)
 	conn, xid := m.connection(nil), m.lastXID.Add(1)
 	for {
 		switch err := rpc(conn.WithXID(xid)); {
-		case isDisconnect(err):
+		case isDisconnect(err), errors.Is(err, net.ErrClosed): // Another call may have closed it.
 			conn = m.connection(conn)
 		case errors.Is(err, nfsclient.ErrJukebox):
 			if err := ctxtime.Sleep(ctx, jukeboxDelay); err != nil {
