@@ -74,7 +74,8 @@ func (v *volumeTest) jobs() {
 	testkit.Eventually(t, "top shows the three jobs", func() bool {
 		text := v.admin("top", "--by", "job", "--count", "1", "--interval", "1s", "--json")
 		must(t, json.Unmarshal([]byte(text), &sample))
-		return strings.Count(text, "slurm:") == 3 && len(sample.Jobs[0].Clients) == 2
+		// The first samples can still show the test's own earlier work on both mounts.
+		return strings.Count(text, "slurm:") == 3 && strings.HasPrefix(sample.Jobs[0].Job, "slurm:") && len(sample.Jobs[0].Clients) == 2
 	})
 	if j := sample.Jobs[0]; j.Job != "slurm:2" || j.UID != 1000 || j.Waiting <= 0 || j.Rates.WriteBytesPerSecond <= 0 {
 		t.Errorf("the busiest job is %+v", j)

@@ -312,7 +312,7 @@ func TestRestoreRefusesBadInput(t *testing.T) {
 	if out, code := s.run("server", "restore", "--from", foreign, "--data-dir", server.dataDir, "--master-key-file", master); code != 0 {
 		t.Fatalf("restore: exit status %d\n%s", code, out)
 	}
-	s.start(1, "--tls", "off", "--master-key-file", master)
+	s.start(1, "--tls", "off", "--bootstrap-token=", "--master-key-file", master)
 	harness.WantText(t, s.awaitExit(1), "belongs to another cluster")
 
 	s.loseDataDirs()

@@ -65,7 +65,7 @@ func TestRecord(t *testing.T) {
 		if volumes {
 			exerciseVolumes(t, a, m)
 		}
-		write, members := writeTree, []string{cluster.StateFile, "node-1", "node-2", "node-3"}
+		write, members := writeTree, []string{cluster.StateFile, "generated-compat.secret", "node-1", "node-2", "node-3"}
 		if *recordEncrypted {
 			write, members = writeSmallTree, append(members, masterKeyFile)
 		} else {

@@ -35,6 +35,7 @@ func (s *site) policies() tree {
 	for _, g := range grants {
 		slices.Sort(g.ReadWrite)
 		slices.Sort(g.ReadOnly)
+		all["privileges of "+g.Name], g.Privileged = describe(*g.Privileged), nil
 		all["grant "+g.Name] = describe(g)
 	}
 	return all

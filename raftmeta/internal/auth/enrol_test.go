@@ -58,7 +58,7 @@ func TestEnrolment(t *testing.T) {
 	}
 	tokenOf := func(role cfs.Role) string {
 		t.Helper()
-		reply, err := s.CreateToken(t.Context(), &wirepb.Admin{Role: uint32(role)})
+		reply, err := s.CreateToken(t.Context(), nil, &wirepb.Admin{Role: uint32(role)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -115,7 +115,7 @@ func TestNoTokenIsBornExpired(t *testing.T) {
 	}
 	log.MustCommit(cfs.Op{Kind: cfs.OpSetCA, CA: ca})
 	clock.SetState(time.Now().Add(8 * time.Hour).UnixNano())
-	if _, err := s.CreateToken(t.Context(), &wirepb.Admin{Role: uint32(cfs.RoleClient)}); cfs.KindOf(err) != cfs.Busy {
+	if _, err := s.CreateToken(t.Context(), nil, &wirepb.Admin{Role: uint32(cfs.RoleClient)}); cfs.KindOf(err) != cfs.Busy {
 		t.Errorf("got %v, want a refusal", err)
 	}
 }

@@ -23,7 +23,7 @@ func TestRestoreAddsOnlyWhatIsMissing(t *testing.T) {
 			Volumes:   []volume{{Path: "."}, {Path: "home", QuotaInodes: 100}},
 			Schedules: []schedule{{"home", "daily", 24 * time.Hour, 3, 48 * time.Hour}},
 			Owners:    []ownerQuota{{volume{"home", cfs.NoLimit, 0, false, false}, cfs.OwnerUser, 7}, {volume{"home", 1, 2, false, false}, cfs.OwnerGroup, cfs.DefaultOwner}},
-			Grants:    []grant{{"team", []Escaped{"home"}, []Escaped{"."}, admin.RateLimit{Ops: 50}}},
+			Grants:    []grant{{"team", []Escaped{"home"}, []Escaped{"."}, admin.RateLimit{Ops: 50}, true}},
 		}
 		restore := func(s Settings, to Target, state State, want Settings, notRestored ...string) {
 			t.Helper()
@@ -55,7 +55,7 @@ func TestRestoreAddsOnlyWhatIsMissing(t *testing.T) {
 			Volumes:   []volume{{Path: "home", QuotaInodes: 5}},
 			Schedules: []schedule{{Path: "home", Name: "daily", Every: time.Hour, Keep: 1}},
 			Owners:    []ownerQuota{{volume{"home", 9, 9, false, false}, cfs.OwnerUser, 7}},
-			Grants:    []grant{{"team", []Escaped{"."}, nil, admin.RateLimit{}}},
+			Grants:    []grant{{"team", []Escaped{"."}, nil, admin.RateLimit{}, false}},
 		}
 		restore(changed, first, Restored, saved, "quota of volume", "quota of user 7", `schedule "daily"`, `grant "team"`)
 		restore(saved, Target{Dir: "/copy"}, Restored, Settings{Volumes: saved.Volumes, Owners: saved.Owners}, `schedule "daily"`, `grant "team"`)
