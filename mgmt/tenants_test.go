@@ -38,12 +38,12 @@ func TestTeamRoutes(t *testing.T) {
 	}
 	change("grants/create", `{"name":"a","rw":["/open/v"],"ops_per_second":100}`)
 	change("grants/create", `{"name":"b","rw":["/closed/v"]}`)
-	change("grants/set", `{"name":"a","privileged":false,"ro":["/closed/v"]}`)
+	change("grants/set", `{"name":"a","ro":["/closed/v"]}`)
 	change("grants/set", `{"name":"a","bytes_per_second":2000000}`)
 	s.post(s.admin, "grants/set", `{"name":"b","rw":[]}`).want(t, http.StatusBadRequest, "at least one path")
 	const limit = `"limit":{"bytes_per_second":2000000,"ops_per_second":100}`
 	s.get(s.admin, "grants").want(t, http.StatusOK, limit+`,"name":"a","privileged":false,"ro":["/closed/v"],"rw":["/open/v"]`, `"name":"b"`)
-	s.get(reader, "grants").want(t, http.StatusOK, `[{`+limit+`,"name":"a","ro":[],"rw":["/open/v"]}]`)
+	s.get(reader, "grants").want(t, http.StatusOK, `[{`+limit+`,"name":"a","privileged":false,"ro":[],"rw":["/open/v"]}]`)
 	change("grants/set", `{"name":"b","privileged":true}`)
 	change("grants/set", `{"name":"b","ops_per_second":100}`)
 	s.get(s.admin, "grants").want(t, http.StatusOK, `"name":"b","privileged":true`)
