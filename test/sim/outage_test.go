@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,6 +52,7 @@ type outage struct {
 	rng   *rand.Rand
 	name  string // of its directory in the root
 	top   cfs.Ino
+	level cfs.Level // of the site when the outage was prepared
 	group []*mount
 	// calm is set if no other fault is active, so that times and reads can be judged too.
 	calm bool
@@ -73,6 +75,10 @@ type outage struct {
 // newOutage prepares an outage. No fault may be active.
 func (s *site) newOutage() *outage {
 	o := &outage{site: s, rng: rand.New(rand.NewPCG(s.rng.Uint64(), 0)), name: fmt.Sprint("outage-", len(s.world.Machines()))}
+	o.level = cmp.Or(s.Level, cfs.MaxLevel)
+	if s.upgraded.Load() {
+		o.level = cfs.MaxLevel
+	}
 	o.top = s.steady[0].mkdir(cfs.RootIno, o.name)
 	o.healed.Store(never)
 	for range 1 + o.rng.IntN(3) {
@@ -321,7 +327,7 @@ func (t *task) compete(ctx context.Context) {
 
 // breaksClaim reports whether one of the nameRivals breaks a claim. Cleanup alone does not.
 func (t *task) breaksClaim(rival string) bool {
-	return rival != "unlink" || t.Level != 0 && t.Level < cfs.LevelSafeguards
+	return rival != "unlink" || t.level < cfs.LevelSafeguards
 }
 
 // breaks returns the users of a mount whose locks or claims a rival may have broken during an
@@ -355,7 +361,7 @@ func (o *outage) breaks(mount int) (may, must map[uint32]bool) {
 func (o *outage) judgeFences(mount int, fences map[party]fence) {
 	m := o.group[mount]
 	may, must := o.breaks(mount)
-	oldLevel := o.Level != 0 && o.Level < cfs.LevelContainment
+	oldLevel := o.level < cfs.LevelContainment
 	mayEnd := o.expired[mount] || !o.calm && o.length > sessionLimit/2 || may[0] || oldLevel && len(may) > 0
 	mustEnd, ended := o.expired[mount] || must[0], m.interrupted()
 	if ended && !mayEnd {

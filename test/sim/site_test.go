@@ -24,12 +24,13 @@ type site struct {
 	// steady mounts are never cut off for long, so they must keep their sessions and their data.
 	steady []*mount
 	// fragile is the mount that crashes and is cut off.
-	fragile atomic.Pointer[mount]
-	spare   []*mount // replace it after a crash
-	mounts  []*mount // all of them
-	outage  *outage  // prepared for the fault of that name, or nil
-	audit   *spaceAudit
-	disks   fullDisks
+	fragile  atomic.Pointer[mount]
+	spare    []*mount // replace it after a crash
+	mounts   []*mount // all of them
+	outage   *outage  // prepared for the fault of that name, or nil
+	audit    *spaceAudit
+	upgraded atomic.Bool // it has left the level of its plan
+	disks    fullDisks
 
 	clockJumps [8]atomic.Int64 // by node ID
 	farClock   atomic.Bool     // a fault has stepped a server's clock by more than the tolerance

@@ -41,6 +41,7 @@ func (s *site) finishUpgrade() error {
 	if result.Level != cfs.MaxLevel {
 		s.violated("site %s has level %d after its upgrade", s.name, result.Level)
 	}
+	s.upgraded.Store(true)
 	if s.WriteThrough {
 		return nil
 	}
