@@ -114,6 +114,9 @@ func enrolledToPB(e cfs.Enrolled) *wirepb.Enrolled {
 }
 
 func (r *refusal) enrolled(m *wirepb.Enrolled) cfs.Enrolled {
+	if m == nil { // Nearly every operation lacks it, and checking its fields allocates.
+		return cfs.Enrolled{}
+	}
 	r.check(m.GetRole() <= uint32(cfs.MaxRole), "unknown role %d", m.GetRole())
 	return cfs.Enrolled{Key: r.label("key", m.GetKey()), Role: cfs.Role(m.GetRole()), Node: cfs.NodeID(r.narrow16("node id", m.GetNode())),
 		Name: r.label("name", m.GetName()), AtNS: m.GetAtNs(), Grant: cfs.GrantID(m.GetGrant()), Token: r.label("token", m.GetToken()),
@@ -121,6 +124,9 @@ func (r *refusal) enrolled(m *wirepb.Enrolled) cfs.Enrolled {
 }
 
 func (r *refusal) token(m *wirepb.Token) cfs.Token {
+	if m == nil { // See enrolled.
+		return cfs.Token{}
+	}
 	r.check(m.GetRole() <= uint32(cfs.MaxRole), "unknown role %d", m.GetRole())
 	r.check(len(m.GetHash()) <= MaxSecret, "invalid hash length %d", len(m.GetHash()))
 	return cfs.Token{ID: r.label("token", m.GetId()), Hash: some(m.GetHash()), Role: cfs.Role(m.GetRole()), ExpiresNS: m.GetExpiresNs(),
