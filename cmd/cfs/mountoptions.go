@@ -114,6 +114,7 @@ func remount(point, text string) error {
 
 // applyOne takes one option over, if it is known.
 func (f *mountFlags) applyOne(fl *pflag.FlagSet, name, value string, valued bool) (known bool, err error) {
+	// splitOptions has replaced an enabling option unless it has a value, which is an error.
 	if set := plainOptions[cmp.Or(enablingOptions[name], name)]; set != nil {
 		if valued {
 			return true, cli.Usage("option "+name, "takes no value")

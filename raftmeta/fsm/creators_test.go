@@ -6,7 +6,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// creatorsFixture is a state with a CA, at the level that records who has created a token.
+// creatorsFixture is a state with a CA, at the level that records the creators of tokens.
 type creatorsFixture struct{ *harness }
 
 func newCreatorsFixture(t *testing.T) creatorsFixture {

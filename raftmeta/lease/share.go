@@ -166,7 +166,7 @@ func (o *opener) tell(s *session) {
 		if s.adopted {
 			t.lapse(s)
 		} else {
-			s.missedShare = true
+			s.missedShare = true // Another epoch now could keep it from ever adopting one.
 		}
 	}
 }

@@ -86,8 +86,9 @@ func (s *Service) create(ctx context.Context, g *cfs.Grant, privileged *bool) (s
 		return "", err
 	}
 	level, text := s.log.Map().Level, "created grant "+g.Name
-	if g.Unprivileged = privileged == nil || !*privileged; g.Unprivileged && level < cfs.LevelDurability {
-		g.Unprivileged = false
+	wantsUnprivileged := privileged == nil || !*privileged
+	g.Unprivileged = wantsUnprivileged && level >= cfs.LevelDurability
+	if wantsUnprivileged && !g.Unprivileged { // An older server could not decode the flag.
 		text += `; warning: it is privileged until you finish the upgrade, and run "cfs admin grant set ` + g.Name + ` --privileged=false"`
 	}
 	if err := s.prepare(ctx, g, nil, level >= cfs.LevelPolicies); err != nil {

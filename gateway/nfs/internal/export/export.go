@@ -65,7 +65,7 @@ func (t *Table) Missing() int { return len(t.missing) }
 // All returns the exports in the order of their configuration. The caller must not modify them.
 func (t *Table) All() []*Export { return t.exports }
 
-// VisibleTo returns the exports that may be shown to a caller who has connected to the address
+// VisibleTo returns the exports that may be shown to a caller that has connected to the address
 // gateway: all of them on the gateway's own machine, and elsewhere those that list the caller. The
 // source port does not matter, because showmount(8) runs without privileges.
 func (t *Table) VisibleTo(caller, gateway netip.Addr) []*Export {

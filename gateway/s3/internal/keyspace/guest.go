@@ -39,7 +39,7 @@ func (b *Bucket) AdmitsOnlyAsGuest(ctx context.Context) (bool, error) {
 	}
 	acl, err := b.ACL(ctx, &b.Attr)
 	if IsMissing(err) {
-		return false, nil // The request itself reports that the bucket is gone.
+		return false, nil // The request itself reports that the bucket was deleted.
 	} else if err != nil {
 		return false, err
 	}
