@@ -1,6 +1,8 @@
 package lease
 
 import (
+	"flag"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -71,6 +73,7 @@ type world struct {
 	cached  int
 	taken   int
 	alone   int
+	swept   int
 }
 
 func (w *world) key() Key {
@@ -378,72 +381,26 @@ func (w *world) checkTaken(run *running) {
 	}
 }
 
+var (
+	firstSeed = flag.Uint64("random.seed", 0, "the first seed of TestRandom")
+	seedCount = flag.Uint64("random.seeds", 100, "the number of seeds of TestRandom")
+)
+
 // TestRandom plays sessions whose messages are late or lost against the table.
 func TestRandom(t *testing.T) {
 	testkit.Bulk(t)
 	testkit.Slow(t)
-	leaves, cached, taken, alone := 0, 0, 0, 0
-	var shed, swept uint64
-	for seed := range uint64(100) {
-		r := rand.New(rand.NewPCG(seed, 1))
-		w := &world{t: t, r: r, atOnce: int(seed % 9), busy: seed%4 == 0, tab: NewTable(Config{Term: 1, LeaseTime: testLease, AskAgain: testLease / 4, MaxKeys: 12, MaxAll: 30, MaxOpens: 3 + int(seed%2)*9})}
-		w.tab.fanOut = []int{0, 1, defaultFanOut}[seed/9%3]
-		w.tab.backlog.budget = []int{0, 1, 2, 3, 8}[seed%5]
-		if seed%7 < 3 {
-			w.tab.cfg.MaxKeys, w.tab.cfg.MaxAll = 8, 20
-		}
-		next := cfs.SessionID(1)
-		for range 4 {
-			w.join(&next)
-		}
-		for range 6000 {
-			w.now += time.Duration(r.IntN(40)) * time.Millisecond
-			w.tab.BeginStep()
-			if w.tab.NeedsSweep() && r.IntN(4) > 0 {
-				w.tab.Sweep(w.now)
-				w.tab.BeginStep()
-				swept++
-			}
-			w.tab.Tick(w.now)
-			c := w.clients[r.IntN(len(w.clients))]
-			switch r.IntN(22) {
-			case 0, 1, 2, 15, 16, 17, 18:
-				w.beat(c)
-			case 3, 4, 19, 20, 21:
-				w.watch(c)
-			case 5, 6, 7:
-				w.query(c)
-			case 8, 9:
-				w.begin(c)
-			case 10:
-				w.step()
-			case 12, 13, 14:
-				w.open(c)
-			case 11:
-				w.tab.shedKeys(c.id, []Key{w.key(), {Kind: Names, Ino: w.key().Ino}}, w.now)
-				if r.IntN(50) == 0 {
-					c.give(w.tab)
-					w.tab.EndSession(c.id)
-					clear(c.cache) // the cluster says so only after it has waited for the session to lapse
-					w.leave(c)
-					w.join(&next)
-				}
-			}
-			w.check()
-		}
-		leaves, cached, taken, alone = leaves+w.leaves, cached+w.cached, taken+w.taken, alone+w.alone
-		for _, run := range w.changes {
-			w.tab.End(run.c)
-		}
-		for _, c := range w.clients {
-			c.give(w.tab)
-			w.tab.EndSession(c.id)
-		}
-		w.tab.sweepAll(w.now)
-		shed += w.tab.Stats.Shed
-		if len(w.tab.keys)+len(w.tab.recallsByKey)+len(w.tab.recalls)+len(w.tab.sessions)+len(w.tab.asked)+len(w.tab.groups)+len(w.tab.recalled)+w.tab.Records() > 0 {
-			t.Fatalf("seed %d: %d keys, %d recalls are left", seed, len(w.tab.keys), len(w.tab.recalls))
-		}
+	leaves, cached, taken, alone, swept := 0, 0, 0, 0, 0
+	var shed uint64
+	for i := range *seedCount {
+		t.Run(fmt.Sprint("seed ", *firstSeed+i), func(t *testing.T) {
+			w := playWorld(t, *firstSeed+i)
+			leaves, cached, taken, alone = leaves+w.leaves, cached+w.cached, taken+w.taken, alone+w.alone
+			shed, swept = shed+w.tab.Stats.Shed, swept+w.swept
+		})
+	}
+	if *seedCount < 100 {
+		return
 	}
 	if shed < 1000 || swept < 1000 {
 		t.Errorf("only %d records were shed, and %d steps swept", shed, swept)
@@ -451,6 +408,68 @@ func TestRandom(t *testing.T) {
 	if leaves < 3000 || cached < 400 || taken < 100 || alone < 200 {
 		t.Errorf("only %d changes, %d leases, %d directories acquired, and %d writers that were alone", leaves, cached, taken, alone)
 	}
+}
+
+// playWorld runs one seed, and ends its sessions.
+func playWorld(t *testing.T, seed uint64) *world {
+	r := rand.New(rand.NewPCG(seed, 1))
+	w := &world{t: t, r: r, atOnce: int(seed % 9), busy: seed%4 == 0, tab: NewTable(Config{Term: 1, LeaseTime: testLease, AskAgain: testLease / 4, MaxKeys: 12, MaxAll: 30, MaxOpens: 3 + int(seed%2)*9})}
+	w.tab.fanOut = []int{0, 1, defaultFanOut}[seed/9%3]
+	w.tab.backlog.budget = []int{0, 1, 2, 3, 8}[seed%5]
+	if seed%7 < 3 {
+		w.tab.cfg.MaxKeys, w.tab.cfg.MaxAll = 8, 20
+	}
+	next := cfs.SessionID(1)
+	for range 4 {
+		w.join(&next)
+	}
+	for range 6000 {
+		w.now += time.Duration(r.IntN(40)) * time.Millisecond
+		w.tab.BeginStep()
+		if w.tab.NeedsSweep() && r.IntN(4) > 0 {
+			w.tab.Sweep(w.now)
+			w.tab.BeginStep()
+			w.swept++
+		}
+		w.tab.Tick(w.now)
+		c := w.clients[r.IntN(len(w.clients))]
+		switch r.IntN(22) {
+		case 0, 1, 2, 15, 16, 17, 18:
+			w.beat(c)
+		case 3, 4, 19, 20, 21:
+			w.watch(c)
+		case 5, 6, 7:
+			w.query(c)
+		case 8, 9:
+			w.begin(c)
+		case 10:
+			w.step()
+		case 12, 13, 14:
+			w.open(c)
+		case 11:
+			w.tab.shedKeys(c.id, []Key{w.key(), {Kind: Names, Ino: w.key().Ino}}, w.now)
+			if r.IntN(50) == 0 {
+				c.give(w.tab)
+				w.tab.EndSession(c.id)
+				clear(c.cache) // the cluster says so only after it has waited for the session to lapse
+				w.leave(c)
+				w.join(&next)
+			}
+		}
+		w.check()
+	}
+	for _, run := range w.changes {
+		w.tab.End(run.c)
+	}
+	for _, c := range w.clients {
+		c.give(w.tab)
+		w.tab.EndSession(c.id)
+	}
+	w.tab.sweepAll(w.now)
+	if len(w.tab.keys)+len(w.tab.recallsByKey)+len(w.tab.recalls)+len(w.tab.sessions)+len(w.tab.asked)+len(w.tab.groups)+len(w.tab.recalled)+w.tab.Records() > 0 {
+		t.Fatalf("%d keys, %d recalls are left", len(w.tab.keys), len(w.tab.recalls))
+	}
+	return w
 }
 
 func (w *world) join(next *cfs.SessionID) {

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -23,6 +24,15 @@ func (t *Table) share(w *Wait, id cfs.SessionID, i cfs.Ino, now time.Duration) (
 	w.probe = probe{}
 	needed, aware := o.holders()
 	switch {
+	case t.openOf(id, i) == nil:
+		// Without a record of this open, an aware holder whose own open is in flight would be told that
+		// it is alone. So each gets a recall of its own.
+		for _, h := range slices.Concat(needed, aware) {
+			if h.s.id != id && !h.detached() {
+				o.tell(h.s)
+			}
+		}
+		o.tellBroad()
 	case !last.active:
 		o.tellAll(needed)
 		o.tellBroad()

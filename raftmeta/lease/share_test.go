@@ -188,3 +188,26 @@ func TestMissedShareStartsOneMoreEpoch(t *testing.T) {
 		t.Errorf("the epoch changed again, from %d to %d", next, last)
 	}
 }
+
+// An opener passes over the holders of a popular file, because the answer to their own open says
+// that it is shared. That holds only if the table has a record of the opener.
+func TestUnrecordedOpenAsksEveryHolder(t *testing.T) {
+	const i, other = cfs.Ino(7), cfs.Ino(8)
+	tab := NewTable(Config{Term: 1, LeaseTime: testLease, AskAgain: time.Second, MaxKeys: 10, MaxAll: 10, MaxOpens: 1})
+	tab.fanOut = 0
+	for id := cfs.SessionID(1); id <= 2; id++ {
+		tab.AddSession(id, true)
+		epoch, _ := tab.Beat(id, 0, nil, 0, 0, 0)
+		tab.Beat(id, epoch, nil, 0, 0, 0)
+	}
+	var inFlight, filling, unrecorded Wait
+	tab.Opening(&inFlight, 1, i, true, 0)
+	tab.Opening(&filling, 2, other, false, 0)
+	tab.Opening(&unrecorded, 2, i, true, 0)
+	if tab.Shared(1, i) {
+		t.Fatal("the second open has a record")
+	}
+	if due, _ := tab.Due(1, nil, 10, 0); len(due) != 1 || due[0].Key != shareKey(i, true) {
+		t.Errorf("the session that believes that it is alone gets the recalls %v, want one Share", due)
+	}
+}
