@@ -17,7 +17,6 @@ func (t *Table) AdoptEarly(id cfs.SessionID, epoch uint64, now time.Duration) {
 		return
 	}
 	t.adopt(s)
-	s.missedShare = false // It is comparing its pages now, so it needs no further epoch for that.
 	// Otherwise the next change of one of the files would end this epoch too.
 	s.deadline = max(s.deadline, now+t.cfg.LeaseTime)
 }

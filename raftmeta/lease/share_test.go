@@ -211,3 +211,22 @@ func TestUnrecordedOpenAsksEveryHolder(t *testing.T) {
 		t.Errorf("the session that believes that it is alone gets the recalls %v, want one Share", due)
 	}
 }
+
+// A query that compares pages may arrive after its client has given up, and cached pages again.
+func TestLateRetainKeepsTheExtraEpoch(t *testing.T) {
+	const i, now = cfs.Ino(7), 2 * testLease
+	tab, epoch := readerInNewEpoch(i)
+	var w Wait
+	var g Grant
+	tab.Opening(&w, 2, i, true, now)
+	tab.AdoptEarly(1, epoch, now)
+	tab.Register(&g, 1, epoch, now, Key{Kind: Attr, Ino: i})
+	tab.Tell(&g)
+	next, _ := tab.Beat(1, epoch, []cfs.Ino{i}, 0, now, now)
+	if next == epoch {
+		t.Fatal("the session goes on in an epoch in which it has missed a writer")
+	}
+	if tab.AdoptEarly(1, next, now); !tab.sessions[1].adopted {
+		t.Error("the session cannot compare its pages in the next epoch")
+	}
+}

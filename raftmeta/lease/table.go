@@ -309,6 +309,7 @@ func (t *Table) Beat(id cfs.SessionID, epoch uint64, opens []cfs.Ino, written in
 		// The session may have learned of its epoch before that open, and cached pages without a
 		// lease. Another epoch makes it compare them. The extension makes opens wait meanwhile.
 		s.extend(arrived)
+		t.void(s) // AdoptEarly would refuse that comparison while the session has leases.
 		t.renew(s)
 	default:
 		s.extend(arrived)
