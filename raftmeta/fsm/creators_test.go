@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/config"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // creatorsFixture is a state with a CA, at the level that records the creators of tokens.
@@ -74,5 +76,31 @@ func TestKeyCannotHideItsCreator(t *testing.T) {
 		if holder == nil || holder.Creator != enrolled(step.want).Key {
 			t.Errorf("key %d with a token of key %d is enrolled as %+v, want creator %d", step.key, step.creator, holder, step.want)
 		}
+	}
+}
+
+// Without the administrator's record, the keys that came from it would seem unrelated to its
+// creator.
+func TestFullListOfKeysKeepsAnAdministratorsCreator(t *testing.T) {
+	f := newCreatorsFixture(t)
+	f.create("t", 1, cfs.RoleAdmin)
+	f.use("t", enrolled(2))
+	f.index++
+	fill := newTx(f.kv, f.index)
+	for i := range config.MaxEnrolled - 1 {
+		k := enrolled(100 + i)
+		k.Role, k.AtNS = cfs.RoleClient, 7
+		fill.set(schema.EnrolledKey(k.Key), schema.EncodeEnrolled(&k))
+	}
+	fill.SetCounter(schema.Applied, f.index)
+	if err := fill.Commit(f.kv); err != nil {
+		t.Fatal(err)
+	}
+	f.create("t", 2, cfs.RoleClient)
+	if got := f.use("t", enrolled(3)); got != cfs.KindOK {
+		t.Fatalf("an enrolment in a full list: %v", got)
+	}
+	if holder, _ := inspect(f.kv).config().KeyStatus(enrolled(2).Key); holder == nil {
+		t.Error("the oldest key was evicted although it links two others")
 	}
 }

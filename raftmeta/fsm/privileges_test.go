@@ -44,6 +44,8 @@ func TestGrantDecidesOnPrivilegedFiles(t *testing.T) {
 		}
 		device := f.existing("device", cfs.Attr{Mode: cfs.ModeBlock | 0o600, Rdev: 0x800})
 		program := f.existing("program", cfs.Attr{Mode: suid})
+		shared := f.existing("shared", cfs.Attr{Mode: cfs.ModeBlock | 0o600, Rdev: 0x801})
+		f.do(f.trusted, cfs.Op{Kind: cfs.OpSetXattr, Ino: shared, Name: cfs.XattrACLAccess, Value: perm.UserACL(0o600, 7, perm.Read).Encode()})
 		guarded := map[string]cfs.Op{
 			"block device":   f.createOp("b", cfs.Attr{Mode: cfs.ModeBlock}),
 			"char device":    f.createOp("c", cfs.Attr{Mode: cfs.ModeChar, Rdev: 0x101}),
@@ -55,6 +57,7 @@ func TestGrantDecidesOnPrivilegedFiles(t *testing.T) {
 			"chgrp":          set(f.existing("groups", cfs.Attr{Mode: sgid, GID: 7}), cfs.SetGID, 0),
 			"open a device":  set(device, cfs.SetMode, 0o666),
 			"set its ACL":    {Kind: cfs.OpSetXattr, Ino: device, Name: cfs.XattrACLAccess, Value: perm.ACL(nil).Encode()},
+			"remove its ACL": {Kind: cfs.OpRemoveXattr, Ino: shared, Name: cfs.XattrACLAccess},
 			"capability":     {Kind: cfs.OpSetXattr, Ino: f.existing("capable", cfs.Attr{Mode: cfs.ModeRegular}), Name: perm.CapabilityXattr, Value: []byte{1}},
 		}
 		for name, op := range guarded {
