@@ -2,6 +2,10 @@ package cfs
 
 import "strings"
 
+// XattrClaim is the extended attribute of a volume's root that describes a Kubernetes claim. Pods
+// get a subdirectory by a bind mount, so the permissions of that root do not apply to them.
+const XattrClaim = "user.claudefs.csi"
+
 // CheckXattrName returns KindOK if an extended attribute may have this name, and otherwise the
 // reason why not. The namespaces user, trusted and security are stored, and the two ACLs.
 func CheckXattrName(name string) Kind {

@@ -103,7 +103,7 @@ func (d *snapshotsDir) find(name string) *schema.Snapshot {
 }
 
 // mayEnter checks that an entry shows nothing that the caller could not reach from the root of its
-// snapshot, and nothing that was outside the export then.
+// snapshot or of its Kubernetes claim, and nothing that was outside the export then.
 func (d *snapshotsDir) mayEnter(s *schema.Snapshot, export cfs.Ino) cfs.Kind {
 	at := func(path []*schema.Inode, i cfs.Ino) int {
 		return slices.IndexFunc(path, func(n *schema.Inode) bool { return n.Ino == i })
@@ -113,8 +113,16 @@ func (d *snapshotsDir) mayEnter(s *schema.Snapshot, export cfs.Ino) cfs.Kind {
 	if len(past) == 1 {
 		return cfs.KindOK
 	}
-	if past == nil || at(past, export) < 0 && at(d.path, export) < at(d.path, s.Dir) ||
-		slices.ContainsFunc(past[1:], func(n *schema.Inode) bool { return then.may(n, mayExec) != cfs.KindOK }) {
+	bars := func(n *schema.Inode) bool {
+		if then.may(n, mayExec) == cfs.KindOK {
+			return false
+		}
+		// A caller who is inside a closed claim now has come through a pod's bind mount.
+		insideClaim := n.IsVolumeRoot && at(d.path, n.Ino) >= 0 && then.xattr(n.Ino, cfs.XattrClaim) != nil
+		return !insideClaim
+	}
+	wasOutsideExport := at(past, export) < 0 && at(d.path, export) < at(d.path, s.Dir)
+	if past == nil || wasOutsideExport || slices.ContainsFunc(past[1:], bars) {
 		return cfs.Access
 	}
 	return cfs.KindOK

@@ -18,9 +18,8 @@ import (
 )
 
 const (
-	stagingDir  = ".csi-new"
-	trashDir    = ".csi-trash"
-	recordXattr = "user.claudefs.csi"
+	stagingDir = ".csi-new"
+	trashDir   = ".csi-trash"
 )
 
 // record marks a directory as a dynamic volume. A snapshot keeps the record that it was taken with.
@@ -158,9 +157,9 @@ func ignoreMissing(err error) error {
 }
 
 func (p *Provisioner) readRecord(ctx context.Context, ino cfs.Ino) (r record, err error) {
-	text, err := p.admin.Xattr(ctx, ino, recordXattr)
+	text, err := p.admin.Xattr(ctx, ino, cfs.XattrClaim)
 	if err == nil && json.Unmarshal(text, &r) != nil {
-		err = cfs.Errorf("", cfs.Corrupt, "inode %d has an invalid attribute %s", ino, recordXattr)
+		err = cfs.Errorf("", cfs.Corrupt, "inode %d has an invalid attribute %s", ino, cfs.XattrClaim)
 	}
 	return r, err
 }
@@ -170,7 +169,7 @@ func (p *Provisioner) writeRecord(ctx context.Context, ino cfs.Ino, r record) er
 	if err != nil {
 		return err
 	}
-	return p.fs.SetXattr(ctx, cfs.Cred{}, ino, recordXattr, text, 0)
+	return p.fs.SetXattr(ctx, cfs.Cred{}, ino, cfs.XattrClaim, text, 0)
 }
 
 // Check returns an error of kind cfs.NotFound unless a dynamic or static volume exists.
