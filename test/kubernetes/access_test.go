@@ -79,3 +79,49 @@ func TestCSIClaimsAreClosed(t *testing.T) {
 	harness.Shell(t, d.path("mounts", class), "chmod go= open")
 	d.checkAccess(open, false)
 }
+
+func TestCSIPodsReadTheirSnapshots(t *testing.T) {
+	testkit.Long(t)
+	if inNamespaces(t) {
+		return
+	}
+	d := startDriver(t)
+	id := d.create("closed", 16<<20, "")
+	must(t, d.publish(id, "pod"))
+	pod, outside := d.path("pod"), d.path("mounts", class)
+	if !runsAs(t, "1001", pod, "mkdir open; mkdir -m 700 own own/inner; chmod 755 own/inner; touch f open/f own/inner/f; sync .") {
+		t.Fatal("the pod cannot write")
+	}
+	_, err := d.CreateSnapshot(t.Context(), &csi.CreateSnapshotRequest{SourceVolumeId: id, Name: "first"})
+	must(t, err)
+	if !runsAs(t, "1002", pod, "cat .snapshots/first/f open/.snapshots/first/f") {
+		t.Error("a user of the pod cannot read its snapshot")
+	}
+	harness.Shell(t, outside, "chmod 755 closed/data/own")
+	if runsAs(t, "1002", pod, "cat own/inner/.snapshots/first/f") {
+		t.Error("a user of the pod reads what another had closed at the time of the snapshot")
+	}
+	if runsAs(t, "1003", outside, "cat closed/.snapshots/first/data/f") {
+		t.Error("a user outside the pod reads its snapshot")
+	}
+	must(t, d.unpublish(id, "pod"))
+}
+
+func TestCSIClaimInheritsNoACL(t *testing.T) {
+	testkit.Long(t)
+	testkit.NeedPrograms(t, "setfacl")
+	if inNamespaces(t) {
+		return
+	}
+	d := startDriver(t)
+	first := d.create("first", 16<<20, "")
+	must(t, d.publish(first, "pod"))
+	outside := d.path("mounts", class)
+	harness.Shell(t, outside, "setfacl -m d:u:1003:rwx .csi-new && sync .")
+	d.create("second", 16<<20, "")
+	harness.Shell(t, outside, "setfacl -m u:1004:x second")
+	if !runsAs(t, "1004", outside, "ls second/data") || runsAs(t, "1003", outside, "ls second/data") {
+		t.Error("admitting one user has not admitted exactly that one")
+	}
+	must(t, d.unpublish(first, "pod"))
+}

@@ -16,6 +16,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/cfs-csi/internal/handle"
 	"github.com/claudefs/claudefs/cmd/internal/treecopy"
+	"github.com/claudefs/claudefs/perm"
 )
 
 const (
@@ -180,8 +181,9 @@ func (p *Provisioner) runBuild(ctx context.Context, b *build, class dir) (err er
 	}
 	if !b.Open {
 		// Pods get the data directory by a bind mount, so they need no access to its parent. Until
-		// the volume is complete, the staging directory keeps other users out.
-		if _, err := p.fs.SetAttr(ctx, cfs.Cred{}, v.Ino, cfs.SetMode, cfs.Attr{Mode: 0o700}); err != nil {
+		// the volume is complete, the staging directory keeps other users out. A chmod would only
+		// mask inherited ACL entries, and admitting one user with setfacl would revive them all.
+		if err := p.fs.SetXattr(ctx, cfs.Cred{}, v.Ino, cfs.XattrACLAccess, perm.ModeACL(0o700).Encode(), 0); err != nil {
 			return err
 		}
 	}
