@@ -226,7 +226,8 @@ func TestLateRetainKeepsTheExtraEpoch(t *testing.T) {
 	if next == epoch {
 		t.Fatal("the session goes on in an epoch in which it has missed a writer")
 	}
-	if tab.AdoptEarly(1, next, now); !tab.sessions[1].adopted {
+	tab.AdoptEarly(1, next, now)
+	if !tab.sessions[1].adopted {
 		t.Error("the session cannot compare its pages in the next epoch")
 	}
 }

@@ -120,7 +120,7 @@ func TestCSIClaimInheritsNoACL(t *testing.T) {
 	harness.Shell(t, outside, "setfacl -m d:u:1003:rwx .csi-new && sync .")
 	d.create("second", 16<<20, "")
 	harness.Shell(t, outside, "setfacl -m u:1004:x second")
-	if !runsAs(t, "1004", outside, "ls second/data") || runsAs(t, "1003", outside, "ls second/data") {
+	if !runsAs(t, "1004", outside, "stat second/data") || runsAs(t, "1003", outside, "stat second/data") {
 		t.Error("admitting one user has not admitted exactly that one")
 	}
 	must(t, d.unpublish(first, "pod"))
