@@ -119,3 +119,21 @@ func TestNoTokenIsBornExpired(t *testing.T) {
 		t.Errorf("got %v, want a refusal", err)
 	}
 }
+
+func TestTokenFromTheSocketComesFromTheServersKey(t *testing.T) {
+	log, key := controltest.New(t), strings.Repeat("a", 32)
+	s := New(log, Config{ClusterID: "test", Key: func() string { return key }, Time: clustertime.New(time.Now).Read, Logger: slog.New(slog.DiscardHandler)})
+	ca, err := pki.NewAuthority(s.cfg.ClusterID, time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	log.MustCommit(cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelDurability})
+	log.MustCommit(cfs.Op{Kind: cfs.OpSetCA, CA: ca})
+	if _, err := s.CreateToken(t.Context(), &wire.Peer{Role: cfs.RoleAdmin}, &wirepb.Admin{Role: uint32(cfs.RoleClient)}); err != nil {
+		t.Fatal(err)
+	}
+	a, err := control.Query(log, &cfs.Query{Kind: cfs.QueryTokens})
+	if err != nil || len(a.Tokens) != 1 || a.Tokens[0].Creator != key {
+		t.Errorf("got %+v, %v; want one token from %s", a, err, key)
+	}
+}
