@@ -33,7 +33,8 @@ That protects the files which programs such as Python and make only stat.
 An --exclude pattern that starts with a slash is a path in the cluster, and one that starts with
 ./ is relative to PATH. Any other matches at every depth. *, ? and [...] match within a name, and **
 matches any number of directories. --delete refuses an age under a day, an excluded path that does
-not exist, and a pattern that looks like a list and matches nothing.
+not exist, and a pattern that matches nothing and has other characters than letters, digits,
+. _ + - / and wildcards.
 
 With --json, each file is an object on a line of its own, and the last line has the totals.
 

@@ -3,7 +3,9 @@ package admincmd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -57,18 +59,21 @@ func (v purgeExclusions) verifyPaths(ctx context.Context) error {
 	return nil
 }
 
+// unusualCharacter finds what is neither plain nor part of a wildcard. A list of known slips would
+// miss the next one, such as a quote or a carriage return that a script has left in the pattern.
+var unusualCharacter = regexp.MustCompile(`[^\pL\pM\pN._+/*?[\]-]`)
+
 // likelySlip returns the advice for a pattern that is a mistake if it matches nothing, or "" if it
 // may match nothing.
 func likelySlip(x exclude.Pattern) string {
 	isAnchored := strings.HasPrefix(x.Text, "/") || strings.HasPrefix(x.Text, "./")
+	unusual := unusualCharacter.FindString(strings.ReplaceAll(x.Text, "[^", "["))
 	switch {
-	case strings.Contains(x.Text, ","):
-		return "a comma does not separate patterns, so repeat the flag for each"
-	case strings.Contains(x.Text, " *"):
-		return "a space does not separate patterns, so repeat the flag for each"
+	case unusual != "":
+		return fmt.Sprintf("%q counts as part of a name, so check the quoting, and repeat the flag for each pattern", unusual)
 	case strings.ContainsAny(x.Text, "*?"):
 		return ""
-	case strings.Contains(strings.ReplaceAll(x.Text, `\[`, ""), "["):
+	case strings.Contains(x.Text, "["):
 		return `write \[ for a bracket in a name`
 	case !isAnchored && len(exclude.SplitPath(x.Text)) > 1:
 		return "start it with **/ if that path need not exist"
