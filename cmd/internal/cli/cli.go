@@ -86,6 +86,7 @@ func run(ctx context.Context, root *cobra.Command, stderr io.Writer, beforeActio
 		started = true
 		beforeAction()
 	})
+	warnOfRepeatedFlags(root, stderr)
 	interceptVersion()
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil || errors.Is(err, errVersionShown) {

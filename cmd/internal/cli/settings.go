@@ -152,15 +152,15 @@ var commaSeparated = []string{"server", "options", "otlp-headers"}
 
 // apply passes the setting to set in the form that the flag takes on the command line.
 func (s setting) apply(f *pflag.Flag, set func(string) error) error {
-	switch kind := f.Value.Type(); {
-	case kind == "stringArray": // An item may contain commas.
+	switch {
+	case f.Value.Type() == "stringArray": // An item may contain commas.
 		for _, value := range s.values {
 			if err := set(value); err != nil {
 				return err
 			}
 		}
 		return nil
-	case len(s.values) > 1 && !strings.HasSuffix(kind, "Slice") && kind != "export" && !slices.Contains(commaSeparated, f.Name):
+	case len(s.values) > 1 && !accumulates(f) && !slices.Contains(commaSeparated, f.Name):
 		return fmt.Errorf("want one value, not a list of %d", len(s.values))
 	}
 	return set(strings.Join(s.values, ","))
