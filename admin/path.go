@@ -9,6 +9,15 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
+// Cluster returns the cluster's name, and the identity that tells it from another of that name.
+func (c *Client) Cluster(ctx context.Context) (name string, identity cfs.UUID, err error) {
+	m, err := c.conn().BriefMap(ctx)
+	if err != nil {
+		return "", cfs.UUID{}, err
+	}
+	return m.ClusterID, m.Identity, nil
+}
+
 // Lookup returns the attributes of the inode at an absolute path in the cluster. It does not follow
 // symbolic links.
 func (c *Client) Lookup(ctx context.Context, name string) (cfs.Attr, error) {

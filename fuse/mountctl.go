@@ -2,7 +2,6 @@ package fuse
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"encoding/binary"
 	"slices"
 	"sort"
@@ -91,7 +90,7 @@ func (fs *fileSystem) controlMount(r *request, cmd mountctl.Command, arg, out []
 		mountctl.EncodeSnapshots(out, after, all[first:])
 		return err
 	}
-	info := mountctl.Info{Version: mountctl.Version, FSID: fsid(fs.ClusterID(), fs.ClusterIdentity()), Root: cmp.Or(fs.root, cfs.RootIno)}
+	info := mountctl.Info{Version: mountctl.Version, FSID: mountctl.FSID(fs.ClusterID(), fs.ClusterIdentity()), Root: cmp.Or(fs.root, cfs.RootIno)}
 	info.Flags = mountctl.ReportsFastPaths
 	if fs.uring {
 		info.Flags |= mountctl.UsesURing
@@ -134,13 +133,6 @@ func reportQuota(r *request, caller gofuse.Owner, arg, out []byte) error {
 	q.Volume = mountctl.Usage{UsedBytes: v.Bytes, UsedInodes: v.Inodes, QuotaBytes: v.Quota.Bytes, QuotaInodes: v.Quota.Inodes}
 	q.Encode(out)
 	return err
-}
-
-// fsid returns a cluster's file system ID. The name counts because an old cluster may have no
-// identity.
-func fsid(name string, identity cfs.UUID) uint64 {
-	sum := sha256.Sum256(append(identity[:], name...))
-	return max(binary.LittleEndian.Uint64(sum[:]), 1)
 }
 
 // getAttrXattr serves a read of mountctl.BtimeXattr or mountctl.VolumeXattr.

@@ -18,6 +18,7 @@ import (
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/fuse/internal/kernelcache"
 	"github.com/claudefs/claudefs/internal/loss"
+	"github.com/claudefs/claudefs/internal/mountctl"
 	"github.com/claudefs/claudefs/internal/mountkeep"
 )
 
@@ -64,7 +65,7 @@ func (s *Server) makeRecoverable(d *kernel.Dev) {
 // openTrail sets s.trail, unless the mount can lose nothing.
 func (s *Server) openTrail(cfg Config) {
 	if cfg.LossDir != "" && cfg.Client != nil && !cfg.ReadOnly {
-		s.trail = handover.NewTrail(cfg.LossDir, s.point, fsid(cfg.Client.ClusterID(), cfg.Client.ClusterIdentity()))
+		s.trail = handover.NewTrail(cfg.LossDir, s.point, mountctl.FSID(cfg.Client.ClusterID(), cfg.Client.ClusterIdentity()))
 	}
 }
 

@@ -2,6 +2,7 @@ package mountctl
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/binary"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -75,6 +76,13 @@ type Info struct {
 	Flags   uint32
 	FSID    uint64  // the same on every mount of a cluster; never 0
 	Root    cfs.Ino // the cluster's number for the mount's root, which stat(2) shows as 1
+}
+
+// FSID returns a cluster's file system ID. The name counts because an old cluster may have no
+// identity.
+func FSID(name string, identity cfs.UUID) uint64 {
+	sum := sha256.Sum256(append(identity[:], name...))
+	return max(binary.LittleEndian.Uint64(sum[:]), 1)
 }
 
 // Encode writes the reply to InfoCommand.

@@ -244,5 +244,5 @@ func (v *volumeTest) localPaths() {
 	must(t, os.MkdirAll(filepath.Dir(v.a)+sub.Point, 0o755))
 	adminFails(t, v.c, "ambiguous", "volume", "create", sub.Point+"/four")
 	other := harness.Start(t, func(s *cluster.Spec) { s.Nodes, s.Devices = 1, 1 })
-	adminFails(t, other, "does not match", "snapshot", "create", filepath.Dir(v.a), "s")
+	adminFails(t, other, "another cluster", "snapshot", "create", filepath.Dir(v.a), "s")
 }

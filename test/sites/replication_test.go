@@ -33,6 +33,7 @@ func TestReplication(t *testing.T) {
 	s.Run("SizeAndBytesAppearTogether", checkSizeAndBytesAppearTogether)
 	s.Run("ReplacedFileIsNeverAbsentOrEmpty", checkReplacedFile)
 	s.Run("VolumesWithQuotasButNoSnapshots", checkVolumesReplicate)
+	s.Run("PathInTheOtherSitesMount", checkPathInOtherSitesMount)
 	s.Run("BandwidthLimit", checkBandwidthLimit)
 	s.Run("ConcurrentChanges", checkConcurrentChanges)
 	s.Run("UncommittedLocalWrite", checkUncommittedLocalWrite)
@@ -63,6 +64,20 @@ func checkEveryKindOfFile(t *testing.T, s *harness.TwoSites) {
 	s.Converge()
 	posixcheck.SameBytes(t, "a file that was linked late", s.DirA+"/a/linked", posixcheck.Content(2, 100<<10))
 	s.WantNoConflicts()
+}
+
+// The directory has the same inode number and birth time at both sites.
+func checkPathInOtherSitesMount(t *testing.T, s *harness.TwoSites) {
+	harness.Shell(t, s.DirA, "mkdir data && touch data/file")
+	s.Converge()
+	harness.Admin(t, s.A, "snapshot", "create", s.DirA+"/data", "monday")
+	for _, name := range []string{"/data", "/data/file", "/data/missing"} {
+		_, stderr, err := harness.RunCFS(t, "admin", "snapshot", "delete", s.DirB+name, "monday", "--server", s.A.AdminAddr(1))
+		if err == nil || !strings.Contains(stderr, "another cluster") {
+			t.Errorf("%s in the other site's mount: %v: %s", name, err, stderr)
+		}
+	}
+	harness.Admin(t, s.A, "snapshot", "delete", s.DirA+"/data", "monday")
 }
 
 func checkHardLinks(t *testing.T, s *harness.TwoSites) {

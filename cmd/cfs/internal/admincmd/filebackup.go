@@ -172,14 +172,16 @@ one that holds a skipped file.` + pathHelp + repositoryHelp
 	return cmd
 }
 
-// isInCluster reports whether a local path is known to lie in a mount of this cluster.
+// isInCluster reports whether a local path lies in a mount, and the cluster may have the same file.
+// That includes a paired site's mount, whose files replicate into the cluster.
 func (r *adminRun) isInCluster(local string) bool {
 	existing, _ := mountspec.SplitExisting(local)
-	if m, _, found, _ := mountinfo.Containing(existing); !found || !m.IsClaudeFS() {
+	m, rel, found, _ := mountinfo.Containing(existing)
+	if !found || !m.IsClaudeFS() {
 		return false
 	}
-	_, err := r.clusterPath(local)
-	return !errors.Is(err, cfs.WrongCluster)
+	_, err := r.matchingPath(existing, m, rel)
+	return !errors.Is(err, cfs.WrongCluster) || r.checkMountsCluster(local, existing, m) == nil
 }
 
 func (f *fileBackupFlags) list() *cobra.Command {

@@ -3,6 +3,7 @@ package admincmd
 import (
 	"errors"
 	"io/fs"
+	"os"
 	"path"
 	"strings"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/cmd/internal/mountspec"
+	"github.com/claudefs/claudefs/internal/mountctl"
 	"github.com/claudefs/claudefs/internal/mountinfo"
 )
 
@@ -38,16 +40,12 @@ func (r *adminRun) clusterPath(arg string) (string, error) {
 	case !found || !m.IsClaudeFS():
 		return "", cli.Usage("PATH", "%q is not inside a ClaudeFS mount: give an absolute path in the cluster", arg)
 	}
-	_, exported, err := mountspec.ParseSource(m.Source)
-	if err != nil {
+	if err := r.checkMountsCluster(arg, existing, m); err != nil {
 		return "", err
 	}
-	inCluster := path.Join("/", exported, m.Root, rel)
-	if same, err := r.isSameFile(existing, inCluster); err != nil {
+	inCluster, err := r.matchingPath(existing, m, rel)
+	if err != nil {
 		return "", err
-	} else if !same {
-		return "", cfs.Errorf("", cfs.WrongCluster, "%q is in a mount of %s, and does not match %q in this cluster: "+
-			"check --server, or write %s/PATH for a path in the cluster", arg, m.Source, inCluster, mountspec.ClusterPrefix)
 	}
 	inCluster = path.Join(inCluster, missing)
 	if literal := path.Clean(arg); path.IsAbs(literal) && literal != inCluster {
@@ -63,6 +61,54 @@ func (r *adminRun) clusterPath(arg string) (string, error) {
 		}
 	}
 	return inCluster, nil
+}
+
+// otherPathAdvice ends the refusal of a path in a mount.
+const otherPathAdvice = "check --server, or write " + mountspec.ClusterPrefix + "/PATH for a path in the cluster"
+
+// checkMountsCluster returns an error unless the mount of a local path says that it belongs to this
+// cluster. Comparing files would not do, because paired sites have the same ones.
+func (r *adminRun) checkMountsCluster(arg, existing string, m mountinfo.Mount) error {
+	info, err := describeMount(existing, m.Point)
+	if err != nil {
+		return cfs.Errorf("", cfs.Unavailable, "cannot ask the mount of %q for its cluster (%v): write %s/PATH for a path in the cluster",
+			arg, err, mountspec.ClusterPrefix)
+	}
+	name, identity, err := r.Cluster(r.ctx)
+	if err == nil && info.FSID != mountctl.FSID(name, identity) {
+		return cfs.Errorf("", cfs.WrongCluster, "%q is in a mount of %s, which is another cluster than %q: %s", arg, m.Source, name, otherPathAdvice)
+	}
+	return err
+}
+
+// describeMount asks through the nearest directory, from local up to its mount point, that the
+// caller may read.
+func describeMount(local, point string) (mountctl.Info, error) {
+	dir, err := os.OpenFile(local, os.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil && len(local) > len(point) {
+		return describeMount(path.Dir(local), point)
+	}
+	if err != nil {
+		return mountctl.Info{}, err
+	}
+	defer dir.Close()
+	return mountctl.ReadInfo(dir)
+}
+
+// matchingPath returns the path in the cluster of an existing file, which is at rel in a mount. The
+// error is of kind cfs.WrongCluster if the cluster has another file there, as after a rename of the
+// mount's root.
+func (r *adminRun) matchingPath(existing string, m mountinfo.Mount, rel string) (string, error) {
+	_, exported, err := mountspec.ParseSource(m.Source)
+	if err != nil {
+		return "", err
+	}
+	inCluster := path.Join("/", exported, m.Root, rel)
+	same, err := r.isSameFile(existing, inCluster)
+	if err == nil && !same {
+		err = cfs.Errorf("", cfs.WrongCluster, "%q is in a mount of %s, and does not match %q in this cluster: %s", existing, m.Source, inCluster, otherPathAdvice)
+	}
+	return inCluster, err
 }
 
 // optionalPath returns the cluster path of the first argument, or fallback if there is none.
