@@ -76,3 +76,10 @@ func TestDeviceCommandsByIoctl(t *testing.T) {
 		t.Error("the commands were submitted to the ring")
 	}
 }
+
+// Package nvme waits for a path after EINVAL, and finishCommand repeats EAGAIN without a limit.
+func TestMissingPathIsNotRepeated(t *testing.T) {
+	if got := asRingError(unix.EAGAIN); got != unix.EINVAL {
+		t.Errorf("an ioctl without a path fails with %v, want the ring's EINVAL", got)
+	}
+}

@@ -45,12 +45,22 @@ func (r *Ring) sendByIoctl(f File, set CommandSet, cmd *Command) {
 		result uint64
 	}{nvmeCommand: cmd.encode()}
 	status, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(f.fd), commandIoctls[set], uintptr(unsafe.Pointer(&arg)))
-	switch errno {
-	case 0:
+	if errno == 0 {
 		cmd.res, cmd.Result = int32(status), arg.result
-	case unix.ENOTTY:
-		cmd.res = -int32(unix.EOPNOTSUPP)
-	default:
-		cmd.res = -int32(errno)
+	} else {
+		cmd.res = -int32(asRingError(errno))
 	}
+}
+
+// asRingError returns the error that the ring has for the cause of an ioctl's error.
+func asRingError(errno unix.Errno) unix.Errno {
+	switch errno {
+	case unix.ENOTTY:
+		return unix.EOPNOTSUPP
+	case unix.EAGAIN:
+		// A drive with multipath has no live controller. The ring's EAGAIN would mean that the
+		// command should be repeated at once, which never ends if the drive was pulled.
+		return unix.EINVAL
+	}
+	return errno
 }
