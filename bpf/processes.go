@@ -35,6 +35,17 @@ func Processes(programs ...string) ([]int, error) {
 	return pids, nil
 }
 
+// CheckPIDNamespace returns an error unless the process IDs in /proc are those that eBPF programs
+// see.
+func CheckPIDNamespace() error {
+	const initialNamespace = "pid:[4026531836]" // PROC_PID_INIT_INO of linux/proc_ns.h
+	if own, err := os.Readlink("/proc/self/ns/pid"); err == nil && own != initialNamespace {
+		return cfs.Errorf("", cfs.Unsupported,
+			"eBPF knows no process IDs of this PID namespace: run this on the host, or in a container that shares the host's PIDs")
+	}
+	return nil
+}
+
 // watch tells the programs in the kernel which processes are looked at. It comes when they
 // run: what starts before is found here, what starts later they see. It returns those that it found.
 func watch(cfg Config, processes, programs *ebpf.Map) ([]int, error) {

@@ -30,6 +30,9 @@ type FlameRecorder struct {
 
 // StartFlame begins to add up.
 func StartFlame(cfg FlameConfig) (*FlameRecorder, error) {
+	if err := bpf.CheckPIDNamespace(); err != nil {
+		return nil, err
+	}
 	p := bpf.ProfileConfig{PIDs: cfg.PIDs, OffCPU: cfg.OffCPU}
 	if len(cfg.PIDs) == 0 {
 		p.Programs = ourPrograms

@@ -69,6 +69,9 @@ type LatencyActivity struct {
 // this machine, and those that start later. What the kernel refuses to time
 // [Trace.Missing] says.
 func StartTrace(pids []int) (*Trace, error) {
+	if err := bpf.CheckPIDNamespace(); err != nil {
+		return nil, err
+	}
 	cfg := bpf.Config{PIDs: pids}
 	if len(pids) == 0 {
 		cfg.Programs = ourPrograms
