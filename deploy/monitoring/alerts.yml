@@ -5,6 +5,20 @@
 groups:
   - name: claudefs
     rules:
+      # These remember what a target was for as long as it is down. A range alone would end its
+      # alerts in the middle of an outage.
+      - record: instance:claudefs_build_info:seen
+        expr: >-
+          group by (job, instance) (max_over_time(claudefs_build_info[1d]))
+          or (last_over_time(instance:claudefs_build_info:seen[1d]) and on (job, instance) up == 0)
+      - record: instance:claudefs_node_info:seen
+        expr: >-
+          group by (job, instance, node_id) (max_over_time(claudefs_node_info[1d]))
+          or (last_over_time(instance:claudefs_node_info:seen[1d]) and on (job, instance) up == 0)
+      - record: instance:claudefs_raft_is_leader:seen
+        expr: >-
+          group by (job, instance) (max_over_time(claudefs_raft_is_leader[1d]))
+          or (last_over_time(instance:claudefs_raft_is_leader:seen[1d]) and on (job, instance) up == 0)
       - alert: ClaudeFSCritical
         expr: min by (job) (claudefs_cluster_health{state="critical"}) == 1
         for: 1m
@@ -33,8 +47,8 @@ groups:
           runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#health-unknown
       - alert: ClaudeFSTargetDown
         expr: >-
-          up == 0 and on (job, instance) max_over_time(claudefs_build_info[1d])
-          unless on (job, instance) (max_over_time(claudefs_node_info[1d]) and on (job, node_id) claudefs_cluster_node_maintenance)
+          up == 0 and on (job, instance) instance:claudefs_build_info:seen
+          unless on (job, instance) (instance:claudefs_node_info:seen and on (job, node_id) claudefs_cluster_node_maintenance)
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -42,7 +56,7 @@ groups:
           description: Check that the process is running.
           runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#target-down
       - alert: ClaudeFSAllTargetsDown
-        expr: max by (job) (up and on (job, instance) max_over_time(claudefs_raft_is_leader[1d])) == 0
+        expr: max by (job) (up and on (job, instance) instance:claudefs_raft_is_leader:seen) == 0
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -472,3 +472,20 @@ tests:
               summary: 'Devices out: 1.'
               description: Run "cfs admin devices", and replace or remove them.
               runbook_url: https://github.com/claudefs/claudefs/blob/main/docs/reference/health.md#device-down
+  - name: a cluster stays down for over two days, and a server of another stays in maintenance
+    interval: 4m
+    input_series:
+      - {series: 'up{job="cfs",instance="a"}', values: 1x14 0x800}
+      - {series: 'claudefs_build_info{job="cfs",instance="a"}', values: 1x14 stale}
+      - {series: 'claudefs_raft_is_leader{job="cfs",instance="a"}', values: 1x14 stale}
+      - {series: 'up{job="other",instance="b"}', values: 1x14 0x800}
+      - {series: 'claudefs_build_info{job="other",instance="b"}', values: 1x14 stale}
+      - {series: 'claudefs_node_info{job="other",instance="b",node_id="2"}', values: 1x14 stale}
+      - {series: 'claudefs_cluster_node_maintenance{job="other",instance="c",node_id="2"}', values: 1x815}
+      - {series: 'up{job="unrelated",instance="d"}', values: 0x815}
+    promql_expr_test:
+      - expr: group by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 51h
+        exp_samples:
+          - {labels: '{alertname="ClaudeFSAllTargetsDown",job="cfs"}', value: 1}
+          - {labels: '{alertname="ClaudeFSTargetDown",job="cfs"}', value: 1}
