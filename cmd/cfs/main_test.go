@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -152,7 +153,11 @@ func TestBadCommandLines(t *testing.T) {
 	copyFile(t, filepath.Join(s.dir, "a"), foreign, 1<<20, 160<<20)
 	srv := func(change ...string) []string {
 		args := []string{"server", "--tls=off", "--cluster-id=c", "--node-id=1", "--listen=127.0.0.1:0", "--data-dir=" + data, "--device=" + good}
-		return append(args, change...) // the last one of a flag counts, but for devices
+		for _, c := range change { // A repeated flag would add a warning, unless it is --device.
+			flag, _, _ := strings.Cut(c, "=")
+			args = slices.DeleteFunc(args, func(arg string) bool { return flag != "--device" && strings.HasPrefix(arg, flag+"=") })
+		}
+		return append(args, change...)
 	}
 	for _, c := range []struct {
 		name string

@@ -44,8 +44,8 @@ func TestPurgeRemovesOnlyUnusedTrees(t *testing.T) {
 	must(t, os.Mkdir(writer.Point+"/scratch/run[1]", 0o755))
 	must(t, harness.SyncPath(writer.Point+"/scratch"))
 	for slip, advice := range map[string]string{
-		"/scratch/link": "symbolic link", "/scratch/run[1]": "bracket", "stale/date": "**/", "/scratch/stael": "does not exist", "env,stale": "comma",
-		"*.keep *.pt": "a space",
+		"/scratch/link": "symbolic link", "/scratch/run[1]": "bracket", "stale/date": "**/", "/scratch/stael": "does not exist", "env,stale": "repeat the flag",
+		"*.keep *.pt": "repeat the flag",
 	} {
 		_, err := c.Admin(t.Context(), "volume", "purge", "cfs:/scratch", "--older-than=5d", "--delete", "--accept=downtime", "--exclude", slip)
 		if err == nil || !strings.Contains(err.Error(), advice) {
